@@ -40,7 +40,7 @@ impl Servers {
     pub(crate) fn for_sessions(&self, flags: &Flags) -> Result<[Server; 2]> {
         let server = |side| {
             let given = &self.server(side).tls;
-            let unverified = TlsConfig { skip_verify: true, ..TlsConfig::default() };
+            let unverified = TlsConfig::unverified();
             let config =
                 dm_mysql::tls::client_config(&given.as_ref().map_or(unverified, tls_config))?;
             let tls = match given {

@@ -1,6 +1,7 @@
 //! `dmctl migrate`, `make install` and the cluster without flags, with real servers and processes.
 
 mod cutover;
+mod encryption;
 pub(crate) mod fixture;
 mod grants;
 mod install;

@@ -180,6 +180,8 @@ impl Server {
             port: self.port(),
             user: user.to_owned(),
             password: Password(password.to_owned()),
+            // Many tests put a proxy in between, which reads the packets.
+            disables_tls: true,
             ..Default::default()
         }
     }

@@ -26,12 +26,24 @@ pub struct DbConfig {
     /// DM uses the account on MariaDB even if another user's function could run with it (ADR 98).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub accept_invoker_functions: bool,
+    /// A target gets the rows of an encrypted table even if it does not encrypt them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub accept_unencrypted_tables: bool,
     /// Session variables of the user, keys in lower case.
     pub session: BTreeMap<String, String>,
+    /// TLS is required, with these checks. Without it, TLS is used if the server offers it.
     pub tls: Option<TlsConfig>,
+    /// `ssl-mode: DISABLED`: TLS is never used, and the user accepts that. It excludes `tls`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub disables_tls: bool,
 }
 
 impl DbConfig {
+    /// Whether the server decides about TLS, as with `PREFERRED` of MySQL's clients.
+    pub fn prefers_tls(&self) -> bool {
+        self.tls.is_none() && !self.disables_tls
+    }
+
     /// Whether `mysql_clear_password` may be used: only on request, and only if the server's
     /// certificate is verified.
     pub fn allows_cleartext(&self) -> bool {
@@ -82,6 +94,13 @@ pub struct TlsConfig {
     pub verify_identity: bool,
     /// Any server certificate is accepted.
     pub skip_verify: bool,
+}
+
+impl TlsConfig {
+    /// Encrypts, and accepts any certificate.
+    pub fn unverified() -> Self {
+        Self { skip_verify: true, ..Self::default() }
+    }
 }
 
 /// The value of `foreign_key_checks` in a `session`; `None` when it is certainly off, which is the

@@ -246,6 +246,13 @@ fn connection(url: &DatabaseUrl, passwords: Passwords) -> String {
     if url.accept_invoker_functions {
         text += "  accept-invoker-functions: true\n";
     }
+    if url.accept_unencrypted_tables {
+        text += "  accept-unencrypted-tables: true\n";
+    }
+
+    if url.disables_tls {
+        text += "  ssl-mode: DISABLED\n";
+    }
     if !url.security.is_empty() {
         text += &mapping(&json!({"security": url.security.iter().cloned().collect::<Value>()}), 1);
     }

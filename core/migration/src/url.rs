@@ -23,12 +23,15 @@ pub struct DatabaseUrl {
     pub external_password: Option<ExternalPassword>,
     pub(crate) enable_cleartext_plugin: bool,
     pub(crate) accept_invoker_functions: bool,
+    pub(crate) accept_unencrypted_tables: bool,
     /// Without the brackets of an IPv6 address. Several addresses stay as they were written.
     pub host: String,
     pub port: u16,
     /// A name, or in a source URL a wildcard pattern.
     pub database: Option<String>,
     pub(crate) security: Security,
+    /// `ssl-mode=DISABLED`.
+    pub(crate) disables_tls: bool,
 }
 
 /// The keys and values of `security` in a source or task file.
@@ -73,7 +76,9 @@ impl DatabaseUrl {
             external_password: None,
             enable_cleartext_plugin: false,
             accept_invoker_functions: false,
+            accept_unencrypted_tables: false,
             security: Security::new(),
+            disables_tls: false,
         };
         url.set_parameters(query)?;
 
@@ -106,11 +111,18 @@ impl DatabaseUrl {
                         .parse()
                         .map_err(|_| "needs true or false for accept-invoker-functions")?;
                 }
+                ("accept-unencrypted-tables", value) => {
+                    self.accept_unencrypted_tables = value
+                        .parse()
+                        .map_err(|_| "needs true or false for accept-unencrypted-tables")?;
+                }
                 other => tls.push(other),
             }
         }
 
         self.security = security(&tls)?;
+        let mode = tls.iter().rfind(|(key, _)| *key == "ssl-mode");
+        self.disables_tls = mode.is_some_and(|(_, mode)| mode.eq_ignore_ascii_case("DISABLED"));
 
         Ok(())
     }
@@ -140,8 +152,8 @@ fn security(parameters: &[(&str, &str)]) -> Result<Security, &'static str> {
             None if key == "ssl-mode" => mode = Some(value.to_uppercase().replace('-', "_")),
             None => {
                 return Err("has a parameter other than ssl-mode, ssl-ca, ssl-cert, ssl-key, \
-                            password-env, password-file, enable-cleartext-plugin and \
-                            accept-invoker-functions");
+                            password-env, password-file, enable-cleartext-plugin, \
+                            accept-invoker-functions and accept-unencrypted-tables");
             }
         }
     }
@@ -159,11 +171,10 @@ fn security(parameters: &[(&str, &str)]) -> Result<Security, &'static str> {
         Some("VERIFY_CA") if !has_ca => return Err("needs ssl-ca for ssl-mode=VERIFY_CA"),
         Some("REQUIRED") if !has_ca => security.push(("ssl-skip-verify", true.into())),
         Some("VERIFY_IDENTITY") => security.push(("ssl-verify-identity", true.into())),
-        None | Some("DISABLED" | "REQUIRED" | "VERIFY_CA") => {}
+        None | Some("DISABLED" | "PREFERRED" | "REQUIRED" | "VERIFY_CA") => {}
         Some(_) => {
-            return Err(
-                "has an ssl-mode other than DISABLED, REQUIRED, VERIFY_CA and VERIFY_IDENTITY",
-            );
+            return Err("has an ssl-mode other than DISABLED, PREFERRED, REQUIRED, VERIFY_CA and \
+                 VERIFY_IDENTITY");
         }
     }
 

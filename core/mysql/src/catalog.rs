@@ -8,3 +8,4 @@ pub mod schema;
 pub mod scratch_schema;
 pub mod selected_schemas;
 mod show_create;
+mod true_text;

@@ -14,6 +14,7 @@
 pub mod addresses;
 pub mod attempts;
 pub mod background;
+pub mod encryption;
 pub mod invoker_functions;
 pub mod liveness;
 pub mod login_probe;
@@ -23,7 +24,11 @@ pub mod server_watch;
 pub mod session_setup;
 pub mod witness;
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use dm_config::db::{DbConfig, TlsConfig};
 use mysql_async::{
@@ -310,16 +315,40 @@ fn account(config: &DbConfig) -> Account {
     (config.host.clone(), config.port, config.user.clone())
 }
 
-/// The accounts of this process whose method the library handles correctly.
-fn library_accounts() -> MutexGuard<'static, BTreeSet<Account>> {
-    static ACCOUNTS: Mutex<BTreeSet<Account>> = Mutex::new(BTreeSet::new());
+/// What our last own login with an account has shown, if the library handles its method correctly.
+#[derive(Clone, Copy)]
+enum Learned {
+    Encrypted,
+    Unencrypted { at: Instant },
+}
+
+impl Learned {
+    /// The library does not report that a server offers TLS. So our own login looks again after this
+    /// time, which is shorter than a restart that enables TLS.
+    const UNENCRYPTED_FOR: Duration = Duration::from_secs(2);
+
+    /// The library's options for `config`; `None` if we have to log in ourselves.
+    fn opts(self, config: &DbConfig, opts: &OptsBuilder) -> Option<OptsBuilder> {
+        let opts = opts.clone();
+        match self {
+            _ if !config.prefers_tls() => Some(opts),
+            Self::Encrypted => Some(opts.ssl_opts(ssl_opts(&TlsConfig::unverified()))),
+            Self::Unencrypted { at } => (at.elapsed() < Self::UNENCRYPTED_FOR).then_some(opts),
+        }
+    }
+}
+
+/// The accounts of this process whose method the library handles correctly, each with
+/// [`DbConfig::prefers_tls`].
+fn library_accounts() -> MutexGuard<'static, BTreeMap<(Account, bool), Learned>> {
+    static ACCOUNTS: Mutex<BTreeMap<(Account, bool), Learned>> = Mutex::new(BTreeMap::new());
     ACCOUNTS.lock()
 }
 
 /// The library lacks `sha256_password` and `cert-allowed-cn`, and spoils one in 256 nonces of
 /// ed25519 and parsec, which looks like a wrong password. Servers count failed logins, so none is
-/// repeated: we log in ourselves until we know the account's method. `config` has the current
-/// password.
+/// repeated: we log in ourselves until we know the account's method, and whether the server offers
+/// TLS. `config` has the current password.
 async fn log_in(
     inner: Arc<Inner>,
     config: DbConfig,
@@ -327,27 +356,29 @@ async fn log_in(
 ) -> mysql_async::Result<(Conn, Option<AbortHandle>)> {
     let Inner { opts, connect_timeout, .. } = &*inner;
     let opts = OptsBuilder::from_opts(opts.clone()).pass(Some(&config.password.0));
-    let account = account(&config);
+    let account = (account(&config), config.prefers_tls());
     let checks_names = config.tls.as_ref().is_some_and(|tls| !tls.cert_allowed_cn.is_empty());
     let needs_proxy = checks_names || transport == Transport::Closable;
 
-    if !needs_proxy && library_accounts().contains(&account) {
-        let connected = Conn::new(opts.clone()).await;
-        let is_unknown = matches!(
-            connected,
-            Err(mysql_async::Error::Driver(DriverError::UnknownAuthPlugin { .. }))
-        );
+    let learned = library_accounts().get(&account).copied();
+    if !needs_proxy && let Some(opts) = learned.and_then(|learned| learned.opts(&config, &opts)) {
+        let connected = Conn::new(opts).await;
+        // The account may have got another method, and the server other settings for TLS.
+        let is_outdated = connected.as_ref().is_err_and(|error| match error {
+            mysql_async::Error::Driver(DriverError::UnknownAuthPlugin { .. }) => true,
+            mysql_async::Error::Driver(DriverError::NoClientSslFlagFromServer) => {
+                config.prefers_tls()
+            }
+            error => config.prefers_tls() && tls::protocol_error(error).is_some(),
+        });
+        let is_denied = connected
+            .as_ref()
+            .is_err_and(|error| error_number::number(error) == Some(error_number::ACCESS_DENIED));
 
-        // The account may have got another method.
-        if is_unknown
-            || connected.as_ref().is_err_and(|error| {
-                error_number::number(error) == Some(error_number::ACCESS_DENIED)
-            })
-        {
+        if is_outdated || is_denied {
             library_accounts().remove(&account);
         }
-
-        if !is_unknown {
+        if !is_outdated {
             return Ok((connected?, None));
         }
     }
@@ -369,7 +400,13 @@ async fn log_in(
     }
 
     // The library handles this method, so it opens the connection itself, now and from now on.
-    library_accounts().insert(account);
+    let learned = match login.is_encrypted {
+        true => Learned::Encrypted,
+        false => Learned::Unencrypted { at: Instant::now() },
+    };
+    library_accounts().insert(account, learned);
+    let opts = learned.opts(&config, &opts).unwrap_or(opts);
+
     login.quit().await;
     Ok((Conn::new(opts).await?, None))
 }

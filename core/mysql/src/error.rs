@@ -34,7 +34,7 @@ pub const OLD_TLS: Code = Code::new(
     Level::High,
     "The database speaks only TLS 1.0 or 1.1, which are no longer safe. \
      Allow TLS 1.2 in its `tls_version`, or update it; inside a network of your own you can also \
-     leave `security` out and connect without TLS.",
+     replace `security` with `ssl-mode: DISABLED`.",
 );
 
 /// A statement that failed.

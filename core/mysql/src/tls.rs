@@ -5,7 +5,7 @@
 //! the certificates that MySQL and several clouds create contain no host name. Users can require
 //! names (`cert-allowed-cn`) or the host's name (`ssl-verify-identity`). Public authorities sign
 //! certificates for anybody, so with them the host's name is always checked. `ssl-skip-verify`
-//! turns all of this off. For MySQL's certificates, see the MySQL manual, "Configuring MySQL to Use
+//! turns all of this off, as does the default, `PREFERRED`. For MySQL's certificates, see the MySQL manual, "Configuring MySQL to Use
 //! Encrypted Connections".
 
 use std::sync::{Arc, Once};
@@ -158,6 +158,9 @@ impl ServerCertVerifier for Verifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
+        if self.accepts_any && !is_parsable(cert) {
+            return Ok(HandshakeSignatureValid::assertion());
+        }
         self.authority.verify_tls12_signature(message, cert, dss)
     }
 
@@ -167,6 +170,9 @@ impl ServerCertVerifier for Verifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
+        if self.accepts_any && !is_parsable(cert) {
+            return Ok(HandshakeSignatureValid::assertion());
+        }
         self.authority.verify_tls13_signature(message, cert, dss)
     }
 
@@ -175,28 +181,34 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
+/// Whether rustls can read the key of a certificate. It cannot in X.509 version 1, which `openssl
+/// x509 -req` writes unless it is given extensions. Where any certificate is accepted, a signature
+/// by that key proves nothing anyway.
+pub(crate) fn is_parsable(certificate: &CertificateDer<'_>) -> bool {
+    rustls::server::ParsedCertificate::try_from(certificate).is_ok()
+}
+
 /// Whether the server only supports versions of TLS before 1.2, which are not safe.
 pub(crate) fn is_too_old(error: &(dyn std::error::Error + 'static)) -> bool {
-    let mut cause = Some(error);
-    while let Some(error) = cause {
+    matches!(
+        protocol_error(error),
+        Some(
+            Error::AlertReceived(rustls::AlertDescription::ProtocolVersion)
+                | Error::PeerIncompatible(
+                    rustls::PeerIncompatible::ServerDoesNotSupportTls12Or13
+                        | rustls::PeerIncompatible::ServerTlsVersionIsDisabledByOurConfig
+                )
+        )
+    )
+}
+
+/// The cause of `error` within TLS, as opposed to a failure of the network.
+pub(crate) fn protocol_error<'a>(
+    error: &'a (dyn std::error::Error + 'static),
+) -> Option<&'a Error> {
+    std::iter::successors(Some(error), |error| error.source()).find_map(|error| {
         // An I/O error returns the cause of its inner error, not the inner error itself.
         let inner = error.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref);
-        let tls = inner
-            .and_then(|inner| inner.downcast_ref::<Error>())
-            .or_else(|| error.downcast_ref::<Error>());
-        if let Some(tls) = tls {
-            return matches!(
-                tls,
-                Error::AlertReceived(rustls::AlertDescription::ProtocolVersion)
-                    | Error::PeerIncompatible(
-                        rustls::PeerIncompatible::ServerDoesNotSupportTls12Or13
-                            | rustls::PeerIncompatible::ServerTlsVersionIsDisabledByOurConfig
-                    )
-            );
-        }
-
-        cause = error.source();
-    }
-
-    false
+        inner.and_then(|inner| inner.downcast_ref()).or_else(|| error.downcast_ref())
+    })
 }

@@ -11,7 +11,9 @@ use dm_mysql::{
     Connector, Error, Purpose,
     scratch_schema::{CreateAnswer, Scratch},
 };
-use dm_translate::{TranslationRefusal, Translator, shard_column::ShardKeys};
+use dm_translate::{
+    TranslationRefusal, Translator, encryption::Unencrypted, shard_column::ShardKeys,
+};
 
 use crate::{
     gather::{GatheredServers, SourceTable, TABLES_PER_STEP},
@@ -52,7 +54,8 @@ pub async fn run(subtask: &SubtaskConfig, seen: &GatheredServers, steps: &Steps)
         subtask.collation.into(),
     )
     .with_binary_columns(&subtask.binary_columns)
-    .with_table_ids(&subtask.table_ids);
+    .with_table_ids(&subtask.table_ids)
+    .with_unencrypted(Unencrypted::accepted_if(subtask.target.accept_unencrypted_tables));
     let translate = |name: TableName, sql: &str| DryRun {
         translation: translator.translate_create(sql, &name.schema),
         name,

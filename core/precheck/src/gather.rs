@@ -21,7 +21,7 @@ use dm_rules::{
     block_allow::DEFAULT_META_SCHEMA,
     online_ddl::{OnlineDdl, TableKind},
 };
-use dm_store::{ddl_jobs, fence::FenceTarget};
+use dm_store::{ddl_jobs, fence::FenceTarget, original_checkpoint, source_position};
 use dm_translate::Capabilities;
 use tokio::time::timeout;
 
@@ -197,6 +197,20 @@ pub async fn meta_tables(subtask: &SubtaskConfig) -> Result<FenceTarget, Error> 
         "",
         flavor,
     ))
+}
+
+/// Whether the target has a checkpoint of the subtask, of this DM or of the original DM.
+pub(super) async fn has_run(subtask: &SubtaskConfig) -> Result<bool, Error> {
+    let meta = meta_tables(subtask).await?;
+    if source_position::has_run(&meta).await? {
+        return Ok(true);
+    }
+
+    let mut conn = meta.connector().connect().await?;
+    let of_original = original_checkpoint::tables::read_global(&mut conn, &meta).await?;
+    let _closed = conn.disconnect().await;
+
+    Ok(of_original.is_some())
 }
 
 async fn limited<T>(source_and_target: impl Future<Output = Result<T, Error>>) -> Seen<T> {

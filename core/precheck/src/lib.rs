@@ -18,6 +18,7 @@
 mod cascades;
 mod collisions;
 pub mod dry_run;
+pub mod encryption;
 mod filters;
 pub mod gather;
 pub mod layout;

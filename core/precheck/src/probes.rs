@@ -1,6 +1,7 @@
 //! The prechecks of a task that run queries of their own, such as those for binlog filters,
 //! connection limits and the task file's start position (`meta`). They are called *probes* here,
-//! which has nothing to do with the probe after a COMMIT. A failed query gives a warning.
+//! which has nothing to do with the probe after a COMMIT. A failed query gives a warning, unless
+//! the check protects rows.
 //!
 //! Of the task mode, `has_dump` means that the task reads existing rows from the source, `has_load`
 //! that it writes existing rows to the target, `reads_dump` that these come from dump files, and
@@ -8,6 +9,7 @@
 
 mod addresses;
 mod database_defaults;
+mod encrypted_tables;
 mod foreign_keys;
 mod read_replica;
 mod replicas;
@@ -76,6 +78,13 @@ pub async fn of_task(
 
     if let Some(first) = subtasks.first().filter(|it| it.mode.has_target()) {
         probes.extend(addresses::probe(&first.target).map(|probe| (probe, String::new())));
+        if !first.target.accept_unencrypted_tables {
+            let desc =
+                "check whether the tables that a source encrypts are encrypted in the target";
+            let check = encrypted_tables::find(subtasks, seen).boxed();
+            probes.push((("encryption", encrypted_tables::NAME, desc, check), String::new()));
+        }
+
         // Appliers are opened only when there is work for them, so a smaller limit may be enough.
         let n_needed =
             subtasks.iter().map(|subtask| u64::from(subtask.sync.worker_count) + 3).sum();
@@ -119,15 +128,20 @@ pub async fn of_task(
     probes.retain(|((item, ..), _)| !is_ignored(item));
     let mut checks = Vec::new();
     for ((_, name, desc, check), extra) in probes {
+        let severity = if [target_rows::NAME, encrypted_tables::NAME].contains(&name) {
+            CheckState::Fail
+        } else {
+            CheckState::Warn
+        };
+        let unchecked =
+            |why: String| Finding::new(severity, format!("not checked ({name}): {why}"));
         let findings = match timeout(LIMIT, check).await {
             Ok(Ok(findings)) => findings,
             Ok(Err(error)) => {
                 let Report { message, raw_cause, .. } = Report::of(&error, error.retry());
-                vec![Finding::warn(format!("not checked ({name}): {message}. {raw_cause}"))]
+                vec![unchecked(format!("{message}. {raw_cause}"))]
             }
-            Err(_) => {
-                vec![Finding::warn(format!("not checked ({name}): the server does not answer"))]
-            }
+            Err(_) => vec![unchecked("the server does not answer".to_owned())],
         };
 
         // The warnings of these checks are shown even beyond the limit on the number of findings.

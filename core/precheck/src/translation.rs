@@ -5,6 +5,7 @@
 //! and warnings for the user.
 
 use dm_ddl::table::{AutoIncrement, Column, DataType, ForeignKey, Table, print};
+use dm_model::human::short_list;
 use dm_model::{
     TableName,
     error::{Chain, Coded as _},
@@ -13,6 +14,7 @@ use dm_model::{
 };
 use dm_mysql::scratch_schema::CreateAnswer;
 use dm_rules::table_ids::IdMode;
+use dm_translate::{TranslationRefusal, UNENCRYPTED};
 
 use crate::{
     dry_run::Trials,
@@ -23,26 +25,42 @@ use crate::{
 /// sequence, which does not exist yet, but which the copy creates with its schema before the table.
 const NOT_THERE_YET: [u16; 2] = [1049, 1146];
 
+/// MySQL's "Can't find master key from keyring".
+const NO_KEY: u16 = 3185;
+
 /// All refusals in one finding, so that the limit on findings hides none; and a warning if tables
 /// were not tried.
 pub(super) fn refusals(trials: &Trials) -> Vec<Finding> {
-    let refused =
-        trials.objects.iter().filter_map(|trial| match (&trial.translation, &trial.answer) {
-            (Err(refusal), _) => {
-                Some(format!("{}: [code={}] {}", trial.name, refusal.code().number, Chain(refusal)))
-            }
-            (Ok(_), Some(CreateAnswer::Refused { number, message }))
-                if !NOT_THERE_YET.contains(number) =>
-            {
-                Some(format!("{}: error {number}: {message}", trial.name))
-            }
-            (Ok(_), Some(CreateAnswer::Refused { .. } | CreateAnswer::Created { .. }) | None) => {
-                None
-            }
-        });
+    let (unencrypted, others): (Vec<_>, Vec<_>) = trials.objects.iter().partition(|trial| {
+        matches!(trial.translation, Err(TranslationRefusal::Unencrypted { .. }))
+            || matches!(trial.answer, Some(CreateAnswer::Refused { number: NO_KEY, .. }))
+    });
+    let refused = others.iter().filter_map(|trial| match (&trial.translation, &trial.answer) {
+        (Err(refusal), _) => {
+            Some(format!("{}: [code={}] {}", trial.name, refusal.code().number, Chain(refusal)))
+        }
+        (Ok(_), Some(CreateAnswer::Refused { number, message }))
+            if !NOT_THERE_YET.contains(number) =>
+        {
+            Some(format!("{}: error {number}: {message}", trial.name))
+        }
+        (Ok(_), Some(CreateAnswer::Refused { .. } | CreateAnswer::Created { .. }) | None) => None,
+    });
 
     let refused: Vec<String> = refused.collect();
     let mut findings = Vec::new();
+    if !unencrypted.is_empty() {
+        let names = short_list(unencrypted.iter().map(|trial| trial.name.to_string()));
+        findings.push(
+            Finding::fail(format!(
+                "the source encrypts these on its disks, and DM cannot see that the target would: \
+                 {names}"
+            ))
+            .with_code(FindingCode::Error(UNENCRYPTED.number))
+            .with_instruction(format!("{}.", UNENCRYPTED.workaround)),
+        );
+    }
+
     if !refused.is_empty() {
         findings.push(Finding {
             instruction:

@@ -2,8 +2,8 @@
 //! reported together, so that the user asks an administrator only once. Any other problem ends the
 //! checks, with its fix.
 //!
-//! They are stricter than the task's precheck, which follows: a task file may copy into tables that
-//! have rows, or within one server, but in a migration without a task file that is usually a
+//! They are stricter than the task's precheck, which follows: a task file may copy within one
+//! server, or choose to copy into tables that have rows, but in a migration without a task file that is usually a
 //! mistake.
 //!
 //! `dmctl migrate` and the console's wizard run them. `Intent` is what the user wants to do with an
@@ -63,8 +63,8 @@ pub async fn check(
     let Servers { mut sources, mut target } = servers;
     check_distinct(&sources, selected, &target)?;
 
-    let settings: Vec<Report> =
-        sources.iter().flat_map(|source| source_settings(migration, source)).collect();
+    let mut settings = plain_text(migration, &sources, &mut target).await;
+    settings.extend(sources.iter().flat_map(|source| source_settings(migration, source)));
     let wanted = migration.target_tables(selected)?;
     let grants = privileges::check(migration, &mut sources, selected, &mut target, &wanted).await;
     let of_target = target_settings(migration, &target);
@@ -76,7 +76,7 @@ pub async fn check(
     };
 
     let mut target = Target::read(&mut target, &migration.name).await?;
-    let has_checkpoint = !target.meta(PROGRESS, "source", "TRUE").await?.is_empty();
+    let has_checkpoint = target.has_checkpoint().await?;
     if !has_checkpoint || intent == Intent::StartOver {
         migration.check_selection(selected)?;
         target.check_empty(&wanted).await?;
@@ -134,6 +134,23 @@ fn is_same_server(one: &Server, other: &Server) -> bool {
     let one = one.facts();
     let other = other.facts();
     one.identity() == other.identity() && one.server_start.abs_diff(other.server_start) <= 5
+}
+
+/// One report for each server that needs `ssl-mode=DISABLED`. A migration with a checkpoint needs
+/// no consent; one that cannot be read does not count.
+async fn plain_text(migration: &Migration, sources: &[Server], target: &mut Server) -> Vec<Report> {
+    let report = |server: &Server| {
+        let found = server.unencrypted.as_ref()?;
+        Some(refusal(found.code(), found.to_string()).with_workaround(format!(
+            "If that is acceptable, append ?ssl-mode=DISABLED to the URL of {}, and quote the URL.",
+            server.title
+        )))
+    };
+    let reports: Vec<Report> = sources.iter().chain([&*target]).filter_map(report).collect();
+
+    let has_checkpoint =
+        async { Target::read(target, &migration.name).await?.has_checkpoint().await };
+    if reports.is_empty() || has_checkpoint.await.unwrap_or(false) { Vec::new() } else { reports }
 }
 
 /// One report for each setting of the source that prevents the migration.
@@ -215,6 +232,10 @@ impl<'a> Target<'a> {
         let existing =
             server.tables().await?.iter().map(|table| folded(server, &table.name)).collect();
         Ok(Self { server, task, existing })
+    }
+
+    async fn has_checkpoint(&mut self) -> Result<bool> {
+        Ok(!self.meta(PROGRESS, "source", "TRUE").await?.is_empty())
     }
 
     /// The distinct values of a column in the task's rows of a meta table.

@@ -10,7 +10,12 @@ use dm_model::{
     privilege::Grants,
 };
 use dm_mysql::{
-    Product, ServerFacts, connector::invoker_functions::Refusal, inspector::Inspector,
+    Product, ServerFacts,
+    connector::{
+        encryption::{Unencrypted, find_unencrypted},
+        invoker_functions::Refusal,
+    },
+    inspector::Inspector,
     schema::TableEntry,
 };
 
@@ -22,6 +27,8 @@ pub struct Server {
     /// For messages: `the source db1:3306`.
     pub(crate) title: String,
     inspector: Inspector,
+    /// Rows would cross the network in plain text, and the URL does not say `ssl-mode=DISABLED`.
+    pub(crate) unencrypted: Option<Unencrypted>,
 }
 
 /// The servers of a migration, with the sources in its order.
@@ -38,7 +45,9 @@ impl Server {
     /// that of a [`Refusal`].
     pub async fn connect(title: String, config: DbConfig) -> Result<Self, Report> {
         match Inspector::connect(&config).await {
-            Ok(inspector) => Ok(Self { title, inspector }),
+            Ok(inspector) => {
+                Ok(Self { title, inspector, unencrypted: find_unencrypted(&config).await })
+            }
             Err(error @ dm_mysql::Error::Password(_)) => {
                 let mut report = Report::of(&error, Retry::Never);
                 report.message = format!("cannot log in to {title}: {}", Chain(&error));

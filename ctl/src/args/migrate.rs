@@ -35,8 +35,9 @@ pub(crate) struct MigrateArgs {
     /// The sources, then the target: `mysql://user[:password]@host[:port][/database]`
     ///
     /// A missing password comes from DM_SOURCE_PASSWORD or DM_TARGET_PASSWORD, or else from a
-    /// prompt. For TLS, append `?ssl-mode=` with REQUIRED, VERIFY_CA or VERIFY_IDENTITY, and
-    /// `&ssl-ca=`, `&ssl-cert=`, `&ssl-key=` with files. `password-file=PATH` is read for each
+    /// prompt. TLS is used if the server offers it; a server on another host without TLS needs
+    /// `?ssl-mode=DISABLED`. The other modes are REQUIRED, VERIFY_CA and VERIFY_IDENTITY, with
+    /// `&ssl-ca=`, `&ssl-cert=`, `&ssl-key=` for files. `password-file=PATH` is read for each
     /// connection, and like `password-env=NAME` it is never stored. IAM tokens also need
     /// `enable-cleartext-plugin=true`. `accept-invoker-functions=true` accepts that other users'
     /// functions can run with this account on MariaDB.

@@ -80,7 +80,11 @@ pub(crate) fn reverse_task(
         ("shadow-table-rules", json!(task.online_ddl.shadow_table_rules)),
         ("trash-table-rules", json!(task.online_ddl.trash_table_rules)),
         ("ignore-checking-items", json!(task.ignore_checking_items)),
-        ("target-database", login(&to, key)),
+        // The former source has had all rows already, with the encryption that it has.
+        (
+            "target-database",
+            login(&DbConfig { accept_unencrypted_tables: true, ..to.clone() }, key),
+        ),
         ("block-allow-list", json!({"back": inverse.coverage.list})),
         ("routes", routes.into()),
         ("filters", filters.into()),
@@ -134,6 +138,13 @@ fn login(server: &DbConfig, key: Option<&SecretKey>) -> Value {
         login["session"] = json!(server.session);
     }
 
+    if server.accept_unencrypted_tables {
+        login["accept-unencrypted-tables"] = true.into();
+    }
+
+    if server.disables_tls {
+        login["ssl-mode"] = "DISABLED".into();
+    }
     if let Some(tls) = &server.tls {
         login["security"] = json!({
             "ssl-ca-bytes": tls.ca_pem,

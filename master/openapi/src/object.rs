@@ -96,9 +96,14 @@ fn unmask_external(login: &mut Value, stored: &Value) {
         return;
     }
 
-    for key in
-        ["password_env", "password_file", "enable_cleartext_plugin", "accept_invoker_functions"]
-    {
+    for key in [
+        "password_env",
+        "password_file",
+        "enable_cleartext_plugin",
+        "accept_invoker_functions",
+        "accept_unencrypted_tables",
+        "ssl_mode",
+    ] {
         if login[key].is_null() && !stored[key].is_null() {
             login[key] = stored[key].clone();
         }

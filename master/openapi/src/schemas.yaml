@@ -43,6 +43,8 @@ Source:
     password_file: {type: string, description: "Instead of password: a file on the masters and workers, within their allowed-password-paths."}
     enable_cleartext_plugin: {type: boolean, description: Allows mysql_clear_password. Requires security.}
     accept_invoker_functions: {type: boolean, description: Accepts that functions of other users can run with this account on MariaDB.}
+    accept_unencrypted_tables: {type: boolean, description: Accepts that a target does not encrypt the tables that a source encrypts.}
+    ssl_mode: {type: string, description: "DISABLED, PREFERRED (the default) or REQUIRED, as in a source file."}
     enable_gtid: {type: boolean, default: false}
     enable: {type: boolean, default: false, description: Must be true before this API starts a task on the source.}
     flavor: {type: string, description: mysql or mariadb; detected if omitted.}
@@ -155,6 +157,8 @@ TaskTargetDataBase:
     password_file: {type: string, description: "Instead of password: a file on the masters and workers, within their allowed-password-paths."}
     enable_cleartext_plugin: {type: boolean, description: Allows mysql_clear_password. Requires security.}
     accept_invoker_functions: {type: boolean, description: Accepts that functions of other users can run with this account on MariaDB.}
+    accept_unencrypted_tables: {type: boolean, description: Accepts that a target does not encrypt the tables that a source encrypts.}
+    ssl_mode: {type: string, description: "DISABLED, PREFERRED (the default) or REQUIRED, as in a source file."}
     security: {$ref: Security}
     session: {$ref: TaskTargetSession}
 TaskTargetSession:

@@ -432,6 +432,7 @@ async fn verify(
         })?
         .map_err(|error| Error::of_database(Scope::Upstream, error))?;
     evaluate(source, &facts)?;
+    relay::check_encryption(context, source).await?;
 
     Ok((facts, missing))
 }

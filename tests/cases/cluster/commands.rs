@@ -800,3 +800,30 @@ async fn offline_member() -> Result<()> {
     let file = fixture.file("later.yaml", &text)?;
     refused(&dmctl.json(&["start-task", &file]).await?, 20031)
 }
+
+#[tokio::test]
+async fn a_new_copy_refuses_rows_that_the_task_has_not_written() -> Result<()> {
+    let options = Options { n_masters: 1, n_workers: 1, ..Options::default() };
+    let fixture = Fixture::start(ServerKind::MariaDb, options).await?;
+    let dmctl = fixture.dmctl();
+    let users = ["CREATE DATABASE app", "CREATE TABLE app.users (id INT PRIMARY KEY, name TEXT)"];
+    fixture.at_source(&[&users[..], &["INSERT INTO app.users VALUES (1, 'new')"]].concat()).await?;
+    fixture.at_target(&[&users[..], &["INSERT INTO app.users VALUES (1, 'old')"]].concat()).await?;
+    fixture.create_source("one").await?;
+
+    let text = fixture.task("t", "all", &["one"], "app");
+    let plain = fixture.file("plain.yaml", &text)?;
+    let answer = dmctl.json(&["start-task", &plain]).await?;
+    refused(&answer, 26005)?;
+    super::fixture::says(&answer, &["already have rows: `app`.`users`", "on-duplicate-logical"])?;
+    assert_eq!(fixture.target.text("SELECT name FROM app.users").await?, "old");
+
+    let decided = text.replace("pool-size: 2", "on-duplicate-logical: replace");
+    dmctl.ok(&["start-task", &fixture.file("decided.yaml", &decided)?]).await?;
+    fixture.wait_stage("t", "Running", "Sync").await?;
+    assert_eq!(fixture.target.text("SELECT name FROM app.users").await?, "new");
+
+    // The rows are now the task's own.
+    dmctl.ok(&["stop-task", "t"]).await?;
+    dmctl.ok(&["start-task", &plain, "--remove-meta"]).await.map(drop)
+}

@@ -142,8 +142,9 @@ async fn the_precheck_names_the_rows_of_a_rehearsal() -> Result<()> {
     cluster.dmctl().ok(&["stop-task", "t"]).await?;
 
     for mode in ["all", "full", "load", "load&sync"] {
-        expect(&cluster, &["check-task"], &task("u", mode), &format!("target tables {FILLED}"))
-            .await?;
+        let filled = format!("target tables {FILLED}");
+        let output = expect(&cluster, &["check-task"], &task("u", mode), &filled).await?;
+        ensure!(output.contains("26005") && output.contains("on-duplicate-logical"), "{output}");
     }
 
     for resumes in [task("t", "all"), task("u", "incremental")] {
@@ -162,7 +163,7 @@ async fn the_precheck_names_the_rows_of_a_rehearsal() -> Result<()> {
         ))
         .await?;
 
-    let output = expect(&cluster, &["check-task"], &task("u", "load"), OK).await?;
+    let output = expect(&cluster, &["check-task"], &task("u", "load"), "26005").await?;
     for text in
         ["read only a part", &format!("may fill {FILLED}"), "default collation applies to `other`"]
     {

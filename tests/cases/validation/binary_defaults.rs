@@ -70,6 +70,45 @@ async fn arrive_from_mysql_in_mariadb() -> Result<()> {
     have_equal_defaults(migrate(MYSQL, MARIA, OF_MYSQL).await?).await
 }
 
+/// Generates defaults and members in which emoji and real question marks are mixed.
+async fn keep_their_emoji(source: Version, has_members: bool) -> Result<()> {
+    const PIECES: [&str; 6] = ["👍", "?", "é", "''", "\\\\", "𠀀"];
+    let text = |n: usize| [n % 6, n / 6 % 6].map(|idx| PIECES[idx]).concat();
+    let columns = (0..36).map(|n| {
+        let members = format!("('a', 'b{}', 'c{}')", text(n), text(n + 7));
+        match (n % 4, has_members) {
+            (0, true) => format!("c{n} ENUM{members} NOT NULL DEFAULT 'c{}'", text(n + 7)),
+            (1, true) => format!("c{n} SET{members} DEFAULT 'a,b{}'", text(n)),
+            (2, _) => format!("c{n} CHAR(2) CHARSET utf16 NOT NULL DEFAULT '{}'", text(n)),
+            _ => format!("c{n} VARCHAR(9) DEFAULT '{}'", text(n)),
+        }
+    });
+
+    let pair = pair(source, MARIA, "validate-interval: 1h").await?;
+    let tables = format!(
+        "SET NAMES utf8mb4; CREATE TABLE t (id INT PRIMARY KEY, {}) CHARSET utf8mb4; \
+         INSERT INTO t (id) VALUES (1)",
+        columns.collect::<Vec<_>>().join(", ")
+    );
+    script(&pair.source, &tables).await?;
+    let task = start(&pair, 1).await?;
+    script(&pair.source, "INSERT INTO t (id) VALUES (2)").await?;
+    task.validated(&pair.source).await?;
+
+    have_equal_defaults(pair).await
+}
+
+#[tokio::test]
+async fn emoji_that_mariadb_prints_as_question_marks_arrive() -> Result<()> {
+    keep_their_emoji(MARIA, true).await
+}
+
+#[tokio::test]
+async fn emoji_in_the_defaults_of_mysql_arrive() -> Result<()> {
+    keep_their_emoji(Version::MYSQL_5_7, false).await?;
+    keep_their_emoji(MYSQL, false).await
+}
+
 #[tokio::test]
 #[ignore = "needs TiDB"]
 async fn are_omitted_in_tidb_and_existing_rows_are_repaired() -> Result<()> {

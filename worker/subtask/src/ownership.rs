@@ -28,7 +28,7 @@ use dm_store::fence::{
     Applier, FenceTarget, RowColumns, TakeoverOptions, TakeoverReport, appliers_present, take_over,
     task_fact,
 };
-use dm_translate::{Capabilities, Translator};
+use dm_translate::{Capabilities, Translator, encryption::Unencrypted};
 use tracing::{debug, info};
 
 use self::{errant::ErrantGtids, loaded_dump::Markers};
@@ -131,7 +131,10 @@ impl Ownership {
         let translator = Arc::new(
             translator
                 .with_binary_columns(&config.binary_columns)
-                .with_table_ids(&config.table_ids),
+                .with_table_ids(&config.table_ids)
+                .with_unencrypted(Unencrypted::accepted_if(
+                    config.target.accept_unencrypted_tables,
+                )),
         );
 
         let control_rows = takeover

@@ -43,6 +43,10 @@ pub struct Db {
     /// `false`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub accept_invoker_functions: Option<bool>,
+    /// For a target: accepts that tables which are encrypted on the source's disks are not, or not
+    /// visibly, encrypted there. Default: `false`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub accept_unencrypted_tables: Option<bool>,
     /// Ignored: the server reports its packet size itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_allowed_packet: Option<i64>,
@@ -50,7 +54,11 @@ pub struct Db {
     /// `character_set_client` cannot be overridden. Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub session: Option<BTreeMap<String, Option<String>>>,
-    /// TLS for this connection. Default: no TLS.
+    /// `PREFERRED` uses TLS if the server offers it, and a new task refuses a server on another
+    /// host that does not. `DISABLED` never uses TLS, and `REQUIRED` always. Default: `PREFERRED`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ssl_mode: Option<String>,
+    /// Requires TLS, with these certificates and checks. Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub security: Option<Security>,
 }
@@ -167,6 +175,7 @@ impl Db {
             session.insert("time_zone".to_owned(), timezone.as_str().to_owned());
         }
 
+        let (tls, disables_tls) = self.encryption(section)?;
         let given = self.password.clone().unwrap_or_default();
         let config = DbConfig {
             host,
@@ -180,13 +189,10 @@ impl Db {
             external_password: self.external_password().map_err(|text| problem(section, text))?,
             enable_cleartext_plugin: self.enable_cleartext_plugin.unwrap_or(false),
             accept_invoker_functions: self.accept_invoker_functions.unwrap_or(false),
+            accept_unencrypted_tables: self.accept_unencrypted_tables.unwrap_or(false),
             session,
-            tls: self
-                .security
-                .as_ref()
-                .map(|security| security.resolve(section))
-                .transpose()?
-                .flatten(),
+            tls,
+            disables_tls,
         };
 
         if config.enable_cleartext_plugin && !config.allows_cleartext() {
@@ -194,6 +200,26 @@ impl Db {
         }
 
         Ok(config)
+    }
+
+    /// [`DbConfig::tls`] and [`DbConfig::disables_tls`].
+    fn encryption(&self, section: &'static str) -> Result<(Option<TlsConfig>, bool), Error> {
+        let security = self.security.as_ref().map(|security| security.resolve(section));
+        let mode = self.ssl_mode.as_deref().map(str::to_uppercase);
+
+        match (mode.as_deref(), security.transpose()?.flatten()) {
+            (None | Some("" | "PREFERRED"), tls) => Ok((tls, false)),
+            (Some("REQUIRED"), tls) => Ok((Some(tls.unwrap_or_else(TlsConfig::unverified)), false)),
+            (Some("DISABLED"), None) => Ok((None, true)),
+            (Some("DISABLED"), Some(_)) => {
+                Err(problem(section, "`ssl-mode: DISABLED` contradicts `security`"))
+            }
+            (Some(_), _) => Err(problem(
+                section,
+                "`ssl-mode` must be DISABLED, PREFERRED or REQUIRED; \
+                 `security` verifies the server's certificate",
+            )),
+        }
     }
 
     /// The `password-env` or `password-file`, if one is set. An empty value counts as absent.
@@ -337,6 +363,20 @@ mod tests {
     }
 
     #[test]
+    fn tls_is_preferred_unless_it_is_required_or_disabled() {
+        for (keys, expected) in [
+            ("", (true, false)),
+            ("ssl-mode: preferred", (true, false)),
+            ("ssl-mode: DISABLED", (false, false)),
+            ("ssl-mode: REQUIRED", (false, true)),
+            ("security: {ssl-ca-bytes: a}", (false, true)),
+        ] {
+            let db = parse(&format!("{{host: h, {keys}}}")).unwrap();
+            assert_eq!((db.prefers_tls(), db.tls.is_some()), expected, "{keys}");
+        }
+    }
+
+    #[test]
     fn cleartext_needs_a_verified_certificate() {
         let with = |security| {
             parse(&format!("{{host: h, enable-cleartext-plugin: true, security: {{{security}}}}}"))
@@ -358,6 +398,8 @@ mod tests {
             "{host: h, password-file: a}",
             "{host: h, password-file: /a/../b}",
             "{host: h, security: {ssl-ca-bytes: a, ssl-skip-verify: true}}",
+            "{host: h, ssl-mode: DISABLED, security: {ssl-ca-bytes: a}}",
+            "{host: h, ssl-mode: off}",
             "{host: h, security: {ssl-ca: /a/b}}",
             "{host: h, security: {ssl-ca-base64: '!'}}",
             "{host: h, security: {ssl-cert-bytes: a}}",

@@ -64,6 +64,7 @@ impl Login {
             "host": url.host,
             "user": url.user,
             "password": self.password.0,
+            "ssl-mode": url.disables_tls.then_some("DISABLED"),
             "security": security,
         });
 

@@ -1,11 +1,11 @@
-//! Asks a server which charsets, collations, types and clauses it has. It changes nothing and needs
-//! no privilege.
+//! Asks a server which charsets, collations, types and clauses it has, and how it encrypts tables.
+//! It changes nothing and needs no privilege.
 //!
 //! DM needs the answers to adapt a source's DDL to a target of another product or version.
 
-use dm_ddl::{Capabilities, Feature, table::standard_name};
+use dm_ddl::{Capabilities, Encryption, Feature, table::standard_name};
 use dm_model::Product;
-use mysql_async::{Conn, prelude::Queryable};
+use mysql_async::{Conn, Row, prelude::Queryable};
 
 use crate::{Error, Result, ServerFacts, pipeline};
 
@@ -29,8 +29,48 @@ pub async fn of_source(conn: &mut Conn, facts: &ServerFacts) -> Result<Capabilit
             .into_iter()
             .map(|(_, collation)| collation)
             .collect(),
+        encryption: encryption(conn, facts).await?,
         ..Capabilities::new(facts.product())
     })
+}
+
+/// See "InnoDB Data-at-Rest Encryption" in the MySQL manual, and "Data-at-Rest Encryption Overview"
+/// in MariaDB's.
+async fn encryption(conn: &mut Conn, facts: &ServerFacts) -> Result<Encryption> {
+    const DEFAULTS: &str = "SHOW GLOBAL VARIABLES WHERE variable_name IN \
+        ('innodb_encrypt_tables', 'aria_encrypt_tables', 'default_table_encryption') \
+        AND value <> 'OFF'";
+    const PLUGINS: &str = "SELECT 1 FROM information_schema.plugins \
+        WHERE plugin_type IN ('ENCRYPTION', 'KEYRING') AND plugin_status = 'ACTIVE'";
+    const COMPONENT: &str = "SELECT 1 FROM performance_schema.keyring_component_status \
+        WHERE status_value = 'Active'";
+    const DATABASES: &str = "SELECT schema_name FROM information_schema.schemata \
+        WHERE (default_encryption = 'YES') <> @@global.default_table_encryption";
+
+    let mut found = Encryption::default();
+    if facts.is_tidb {
+        return Ok(found);
+    }
+
+    found.is_default = has_row(conn, DEFAULTS).await?;
+    found.has_key = found.is_default || has_row(conn, PLUGINS).await?;
+    if facts.product() == Product::MySql && facts.version_number >= (8, 0, 16) {
+        let exceptions = conn.query(DATABASES).await.map_err(Error::query(DOING))?;
+        found.exceptions = exceptions.into_iter().collect();
+
+        // The table needs a privilege, and MySQL 8.0.24.
+        found.has_key |= match has_row(conn, COMPONENT).await {
+            Err(refused) if refused.number().is_some() => false,
+            answer => answer?,
+        };
+    }
+
+    Ok(found)
+}
+
+async fn has_row(conn: &mut Conn, sql: &str) -> Result<bool> {
+    let row: Option<Row> = conn.query_first(sql).await.map_err(Error::query(DOING))?;
+    Ok(row.is_some())
 }
 
 /// For a source that is not contacted. SHOW CREATE TABLE omits a collation only if it is the

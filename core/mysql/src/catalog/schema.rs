@@ -13,7 +13,7 @@ use dm_model::{
 use mysql_async::{Conn, Row, prelude::Queryable};
 use sha2::{Digest, Sha256};
 
-use super::show_create;
+use super::{show_create, true_text};
 use crate::{Error, Result, ServerFacts, pipeline, query::typed};
 
 /// Schemas that belong to the server.
@@ -152,7 +152,7 @@ pub(super) async fn list(
 }
 
 /// The CREATE TABLE statement; `None` only when there is no such table. Strings that are not UTF-8
-/// are in hexadecimal.
+/// are in hexadecimal, and emoji are not masked as `?`.
 ///
 /// # Errors
 /// The query fails, or another part of the statement is not UTF-8.
@@ -199,7 +199,10 @@ async fn restore_replaced_bytes(
         let requests =
             [vec![UNCONVERTED.to_owned(), show_create::sql(table)], vec![CONVERTED.to_owned()]];
         let rows = first_row_of_each(conn, &requests).await?;
-        *text = rows[0].as_ref().map(|row| definition(row, table)).transpose()?;
+        *text = match &rows[0] {
+            Some(row) => Some(true_text::restore(conn, table, &definition(row, table)?).await?),
+            None => None,
+        };
     }
 
     Ok(())

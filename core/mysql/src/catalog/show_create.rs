@@ -11,7 +11,7 @@ use mysql_async::{Conn, prelude::Queryable};
 use crate::pipeline::{self, Reply};
 
 /// The lowest major version of MariaDB. MySQL and TiDB report lower ones.
-const MARIADB_MAJOR_VERSION: u16 = 10;
+pub(super) const MARIADB_MAJOR_VERSION: u16 = 10;
 /// ER_BAD_DB_ERROR and ER_NO_SUCH_TABLE.
 const ABSENT: [u16; 2] = [1049, 1146];
 

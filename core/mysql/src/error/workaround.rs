@@ -55,6 +55,10 @@ pub fn of(number: u16) -> Option<&'static str> {
              or another type: give it the source's type and charset, \
              or utf8mb4 (ALTER TABLE … MODIFY … CHARACTER SET utf8mb4), then `resume-task`."
         }
+        3185 => {
+            "The table is encrypted in the source, and the target has no key: give it a keyring, \
+             or set `accept-unencrypted-tables: true` in `target-database`. Then `resume-task`."
+        }
         3819 | 4025 => {
             "A CHECK of the target's table refuses the row: drop it there \
              (ALTER TABLE … DROP CONSTRAINT …), then `resume-task`."

@@ -15,6 +15,7 @@
 use std::{io, time::Duration};
 
 use dm_config::db::{DbConfig, TlsConfig};
+use futures::future::BoxFuture;
 use mysql_async::DriverError;
 use mysql_common::{
     constants::CapabilityFlags,
@@ -25,7 +26,7 @@ use mysql_common::{
 use rustls::pki_types::ServerName;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
+use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use super::{
     END, MAX_PACKET_BYTES, OK, io_error,
@@ -56,8 +57,9 @@ pub(crate) struct Login {
     pub(super) packets: PacketStream,
     /// The server's greeting, reduced to what both sides agreed on.
     pub(super) greeting: Vec<u8>,
-    /// The client library handles the account's method correctly.
+    /// The client library handles the account's method and the server's certificate correctly.
     pub(crate) suits_library: bool,
+    pub(crate) is_encrypted: bool,
 }
 
 impl Login {
@@ -91,7 +93,30 @@ pub(crate) async fn connect_with(
 }
 
 /// As [`connect_with`], on a connection from which nothing was read yet.
-pub(crate) async fn log_in_on(
+///
+/// If TLS is only preferred, a server with which it cannot be negotiated gets a second connection
+/// without it. A failure of the network does not have that effect.
+pub(crate) fn log_in_on(
+    stream: TcpStream,
+    config: &DbConfig,
+    silence: Duration,
+    more: CapabilityFlags,
+) -> BoxFuture<'_, mysql_async::Result<Login>> {
+    // The box ends the compiler's proof that a caller's future is `Send`, whose depth is limited.
+    Box::pin(async move {
+        let server = stream.peer_addr().map_err(io_error)?;
+        match log_in_once(stream, config, silence, more).await {
+            Err(error) if config.prefers_tls() && tls::protocol_error(&error).is_some() => {
+                let stream = TcpStream::connect(server).await.map_err(io_error)?;
+                let plain = DbConfig { disables_tls: true, ..config.clone() };
+                log_in_once(stream, &plain, silence, more).await
+            }
+            answer => answer,
+        }
+    })
+}
+
+async fn log_in_once(
     stream: TcpStream,
     config: &DbConfig,
     silence: Duration,
@@ -121,14 +146,18 @@ pub(crate) async fn log_in_on(
         | CapabilityFlags::CLIENT_LONG_PASSWORD
         | CapabilityFlags::CLIENT_TRANSACTIONS
         | CapabilityFlags::CLIENT_PLUGIN_AUTH;
-    if config.tls.is_some() {
+    let is_offered = greeting.capabilities().contains(CapabilityFlags::CLIENT_SSL);
+    let preferred = (config.prefers_tls() && is_offered).then(TlsConfig::unverified);
+    let tls = config.tls.as_ref().or(preferred.as_ref());
+    if tls.is_some() {
         wanted |= CapabilityFlags::CLIENT_SSL;
     }
 
     let capabilities = greeting.capabilities() & wanted;
     let max_packet = MAX_PACKET_BYTES as u32;
-    if let Some(given) = &config.tls {
-        if !capabilities.contains(CapabilityFlags::CLIENT_SSL) {
+    let mut has_parsable_certificate = true;
+    if let Some(given) = tls {
+        if !is_offered {
             return Err(DriverError::NoClientSslFlagFromServer.into());
         }
 
@@ -137,7 +166,10 @@ pub(crate) async fn log_in_on(
             return Err(DriverError::PacketOutOfOrder.into());
         };
 
-        packets = go_on(secure(stream, &config.host, given).await?);
+        let stream = secure(stream, &config.host, given).await?;
+        let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+        has_parsable_certificate = certificate.is_some_and(tls::is_parsable);
+        packets = go_on(Box::new(stream));
     }
 
     let password = config.password.0.as_str();
@@ -156,7 +188,7 @@ pub(crate) async fn log_in_on(
     );
 
     packets.write(&bytes_of(&response)).await?;
-    let method = log_in(&mut packets, plugin, nonce, config).await?;
+    let method = log_in(&mut packets, plugin, nonce, config, capabilities).await?;
     packets.allow_large();
 
     // The greeting that `proxy` sends to the library, so that it uses the capabilities negotiated
@@ -173,14 +205,19 @@ pub(crate) async fn log_in_on(
         Some(&b"mysql_native_password"[..]),
     );
 
-    let suits_library = matches!(
+    let has_library_method = matches!(
         method,
         AuthPlugin::MysqlNativePassword
             | AuthPlugin::CachingSha2Password
             | AuthPlugin::MysqlClearPassword
     );
 
-    Ok(Login { packets, greeting: bytes_of(&agreed), suits_library })
+    Ok(Login {
+        packets,
+        greeting: bytes_of(&agreed),
+        suits_library: has_library_method && has_parsable_certificate,
+        is_encrypted: tls.is_some(),
+    })
 }
 
 /// Answers the server's requests until the login is accepted. Returns the method that was used.
@@ -189,9 +226,10 @@ async fn log_in(
     mut plugin: AuthPlugin<'static>,
     mut nonce: Vec<u8>,
     config: &DbConfig,
+    agreed: CapabilityFlags,
 ) -> mysql_async::Result<AuthPlugin<'static>> {
     let password = config.password.0.as_str();
-    let is_secure = config.tls.is_some();
+    let is_secure = agreed.contains(CapabilityFlags::CLIENT_SSL);
     let mut is_key_asked_for = false;
 
     for _ in 0..MAX_ROUNDS {
@@ -296,15 +334,13 @@ async fn secure(
     stream: Box<dyn Duplex>,
     host: &str,
     given: &TlsConfig,
-) -> mysql_async::Result<Box<dyn Duplex>> {
+) -> mysql_async::Result<TlsStream<Box<dyn Duplex>>> {
     let invalid = |error: Box<dyn std::error::Error + Send + Sync>| {
         io_error(io::Error::new(io::ErrorKind::InvalidInput, error))
     };
     let client = tls::client_config(given).map_err(|error| invalid(error.into()))?;
     let name = ServerName::try_from(host.to_owned()).map_err(|error| invalid(error.into()))?;
-    let stream = TlsConnector::from(client).connect(name, stream).await.map_err(io_error)?;
-
-    Ok(Box::new(stream))
+    TlsConnector::from(client).connect(name, stream).await.map_err(io_error)
 }
 
 fn bytes_of(packet: &impl MySerialize) -> Vec<u8> {

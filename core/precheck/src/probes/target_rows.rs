@@ -1,18 +1,27 @@
-//! Names the target tables that have rows before a copy or load, which deletes none of them.
+//! Refuses a copy or load into target tables that have rows, because it would replace those with
+//! the same key.
 //!
-//! This is a warning, because several tasks may fill one table. The rows of a task that resumes are
-//! not reported.
+//! A task file that sets `on-duplicate-logical` has decided about such rows, and gets a warning.
+//! Rows that the task itself has written are no obstacle: `--remove-meta` gets a warning for them,
+//! and a task that resumes or a source that joins a merge gets none.
 
 use std::collections::BTreeSet;
 
-use dm_config::{SubtaskConfig, db::DbConfig};
+use dm_config::{SubtaskConfig, db::DbConfig, task::OnDuplicate};
 use dm_model::TableName;
 use dm_mysql::{Connector, Purpose, Result, schema};
-use dm_store::source_position;
+use dm_store::fence::records::selection;
 
 use crate::{Checkpoints, Finding, gather, gather::GatheredServers};
 
 pub(super) const NAME: &str = "target rows check";
+
+const REMAIN: &str = "Rows that the source lacks will remain. Unless you want that, stop the task \
+                      if it runs, empty these tables, and start it with `--remove-meta`.";
+const DECIDE: &str = "The copy would replace the rows that have the same keys. Empty these \
+                      tables, or route the source's tables elsewhere. To copy anyway, add \
+                      `loader: {on-duplicate-logical: replace}` to each entry of \
+                      `mysql-instances`; `error` stops at a duplicate key instead.";
 
 pub(super) async fn find(
     target: &DbConfig,
@@ -21,12 +30,14 @@ pub(super) async fn find(
     checkpoints: Checkpoints,
 ) -> Result<Vec<Finding>> {
     let mut conn = Connector::new(target, Purpose::Check).connect().await?;
-    // Target tables of subtasks that resume; tables that the task certainly fills; and tables that
-    // it may fill, if a dump was read only in part.
-    let mut resumed = BTreeSet::new();
+    // Target tables that the task has written to; tables that it certainly fills; tables that it
+    // may fill, if a dump was read only in part; and of the last two, those without a decision.
+    let mut own = BTreeSet::new();
     let mut certain = BTreeSet::new();
     let mut possible = BTreeSet::new();
+    let mut undecided = BTreeSet::new();
     let mut findings = Vec::new();
+    let mut stored = None;
 
     for (subtask, both) in subtasks.iter().zip(seen) {
         let (Ok(source), Ok(target)) = (&both.source, &both.target) else { continue };
@@ -34,44 +45,58 @@ pub(super) async fn find(
             continue;
         }
 
-        let meta = gather::meta_tables(subtask).await?;
-
-        // The subtask resumes if the target has a checkpoint of this DM or of the original DM, and
-        // the start does not remove it.
-        if checkpoints == Checkpoints::Kept
-            && (source_position::has_run(&meta).await?
-                || dm_store::original_checkpoint::tables::read_global(&mut conn, &meta)
-                    .await?
-                    .is_some())
-        {
-            resumed.extend(target.tables.keys().cloned());
+        let has_run = gather::has_run(subtask).await?;
+        if has_run && checkpoints == Checkpoints::Kept {
+            own.extend(target.tables.keys().cloned());
             findings.extend((!subtask.mode.has_source()).then(|| earlier_load(subtask)));
             continue;
         }
 
-        certain.extend(target.tables.keys().cloned());
+        let mut filled: BTreeSet<TableName> = target.tables.keys().cloned().collect();
+        certain.extend(filled.iter().cloned());
         if !source.has_all_tables {
             let tables =
                 schema::table_names(&mut conn).await?.into_iter().filter(|entry| entry.is_table());
-            possible.extend(possible_targets(subtask, tables.map(|entry| entry.name)));
+            filled.extend(possible_targets(subtask, tables.map(|entry| entry.name)));
+            possible.extend(filled.iter().cloned());
+        }
+
+        if stored.is_none() {
+            let meta = gather::meta_tables(subtask).await?;
+            stored = Some(selection::written_tables(&mut conn, &meta).await?);
+        }
+
+        // A checkpoint of the original DM, or of a load, does not say which tables it is about.
+        let is_recorded = stored.as_ref().is_some_and(|it| it.contains_key(&subtask.id.source));
+        if has_run && !is_recorded {
+            own.extend(filled);
+        } else if subtask.load.on_duplicate_logical == OnDuplicate::Auto {
+            undecided.extend(filled);
         }
     }
 
+    own.extend(stored.into_iter().flatten().flat_map(|(_, tables)| tables));
     let possible = &possible - &certain;
-    for (tables, text) in [
+    for (mut tables, text) in [
         (certain, "target tables already have rows"),
         (possible, "target tables that the unchecked part of the dump may fill already have rows"),
     ] {
-        let tables: Vec<&TableName> = tables.difference(&resumed).collect();
+        if checkpoints == Checkpoints::Kept {
+            tables.retain(|table| !own.contains(table));
+        }
+
+        let tables: Vec<&TableName> = tables.iter().collect();
         let found = schema::have_rows(&mut conn, &tables).await?.into_iter().zip(tables);
-        let names: Vec<String> =
-            found.filter(|(has_rows, _)| *has_rows).map(|(_, name)| name.to_string()).collect();
-        findings.extend((!names.is_empty()).then(|| {
-            Finding::warn(format!("{text}: {}", names.join(", "))).with_instruction(
-                "Rows that the source lacks will remain. Unless you want that, \
-                 stop the task if it runs, empty these tables, and start it with `--remove-meta`.",
-            )
-        }));
+        let (refused, permitted): (Vec<_>, Vec<_>) = found
+            .filter_map(|(has_rows, table)| has_rows.then_some(table))
+            .partition(|table| undecided.contains(*table) && !own.contains(*table));
+
+        let listed = |tables: Vec<&TableName>| {
+            let names: Vec<String> = tables.iter().map(ToString::to_string).collect();
+            (!names.is_empty()).then(|| format!("{text}: {}", names.join(", ")))
+        };
+        findings.extend(listed(refused).map(|text| Finding::fail(text).with_instruction(DECIDE)));
+        findings.extend(listed(permitted).map(|text| Finding::warn(text).with_instruction(REMAIN)));
     }
 
     let _closed = conn.disconnect().await;

@@ -44,6 +44,27 @@ pub struct Capabilities {
     /// Each charset with its default collation.
     pub charsets: BTreeMap<String, String>,
     pub collations: BTreeSet<String>,
+    #[serde(default)]
+    pub encryption: Encryption,
+}
+
+/// How a server encrypts tables on its disks. TiDB does not show that to an SQL client.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Encryption {
+    /// It is known to have a key. MySQL shows a keyring component only to privileged accounts.
+    pub has_key: bool,
+    /// MariaDB's `innodb_encrypt_tables` or `aria_encrypt_tables`, or MySQL's
+    /// `default_table_encryption`.
+    pub is_default: bool,
+    /// MySQL's databases whose DEFAULT ENCRYPTION is the opposite of `is_default`.
+    pub exceptions: BTreeSet<String>,
+}
+
+impl Encryption {
+    /// Whether a table of `database` is encrypted unless it has an option about that.
+    pub fn is_default_in(&self, database: &str) -> bool {
+        self.is_default != self.exceptions.contains(database)
+    }
 }
 
 /// The task's `collation_compatible`.
@@ -82,6 +103,7 @@ impl Capabilities {
             features: BTreeSet::new(),
             charsets: BTreeMap::new(),
             collations: BTreeSet::new(),
+            encryption: Encryption::default(),
         }
     }
 }

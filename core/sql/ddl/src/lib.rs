@@ -45,7 +45,7 @@ mod syntax;
 pub mod table;
 pub mod tracker;
 
-pub use capabilities::{Capabilities, CollationPolicy, Feature};
+pub use capabilities::{Capabilities, CollationPolicy, Encryption, Feature};
 pub use error::Error;
 pub use event_kind::EventKind;
 pub use normalize::charset_defaults::CharsetDefaults;
@@ -62,4 +62,6 @@ pub use syntax::lexer::ParseContext;
 pub use syntax::script::statements;
 pub use syntax::sql_mode::SqlMode;
 pub use syntax::statement::{Statement, StatementKind, Treatment, parse, parse_from_source};
-pub use syntax::{alter, byte_string, column, create_table, effects, index, lexer, statement};
+pub use syntax::{
+    alter, byte_string, column, create_table, effects, index, lexer, masked_text, statement,
+};

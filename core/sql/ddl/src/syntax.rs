@@ -9,6 +9,7 @@ pub mod create_table;
 pub mod effects;
 pub mod index;
 pub mod lexer;
+pub mod masked_text;
 pub(crate) mod parser;
 pub(crate) mod script;
 pub(crate) mod sql_mode;

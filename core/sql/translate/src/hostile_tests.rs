@@ -52,6 +52,7 @@ fn huge_statements_need_neither_quadratic_time_nor_stack() {
                 policy: CollationPolicy::Loose,
                 binary_columns: Default::default(),
                 table_ids: Default::default(),
+                unencrypted: Default::default(),
             }
             .translate(&piece, subject);
 
@@ -82,6 +83,7 @@ fn a_printed_definition_keeps_its_values_without_backslash_escapes() {
         policy: CollationPolicy::Loose,
         binary_columns: Default::default(),
         table_ids: Default::default(),
+        unencrypted: Default::default(),
     }
     .translate(&piece, subject)
     .unwrap()

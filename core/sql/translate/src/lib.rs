@@ -34,6 +34,7 @@ mod alter;
 mod binary_columns;
 mod check;
 mod collation;
+pub mod encryption;
 mod expression;
 #[cfg(test)]
 mod hostile_tests;
@@ -54,7 +55,7 @@ pub use check::computed::ComputedValues;
 pub use collation::{Collations, alter_default_collation, charset_clause, has_same_rules};
 pub use dm_ddl::{Capabilities, CollationPolicy, Feature};
 pub use dm_model::Product;
-pub use refusal::{TranslationRefusal, Unsupported, VALUE_FOUND};
+pub use refusal::{TranslationRefusal, UNENCRYPTED, Unsupported, VALUE_FOUND};
 pub use servers::Servers;
 pub use source_ddl::Subject;
 pub use translator::check_names::without_check_names;

@@ -52,6 +52,26 @@ const ENGINE: Code = Code::new(
      and `start-task`",
 );
 
+/// The target would not encrypt a table that the source encrypts.
+pub const UNENCRYPTED: Code = Code::new(
+    60504,
+    Class::Functional,
+    Scope::Downstream,
+    Level::High,
+    "Give a MySQL or MariaDB target an encryption key. If its disks are encrypted otherwise, or \
+     need not be, add `accept-unencrypted-tables: true` to `target-database`, or \
+     `?accept-unencrypted-tables=true` to the target's URL",
+);
+
+const NEW_ENCRYPTED_DATABASE: Code = Code::new(
+    60505,
+    Class::Functional,
+    Scope::Downstream,
+    Level::High,
+    "Run `dmctl resume-task <task>`, which reads the defaults of the source's databases again. If \
+     the database is gone, set `innodb_encrypt_tables = ON` in the target first",
+);
+
 /// The error numbers with which the target rejects a change as unsupported.
 const NOT_SUPPORTED: [u16; 14] =
     [VALUE_FOUND, 1071, 1090, 1170, 1235, 1553, 1674, 3106, 3108, 3770, 3780, 3837, 3855, 8200];
@@ -75,6 +95,10 @@ pub enum TranslationRefusal {
          exclude it with `block-allow-list`"
     )]
     Engine { name: String },
+    #[error("the source encrypts this on its disks, and DM cannot see that this {target} would")]
+    Unencrypted { target: Product },
+    #[error("the source encrypts the new tables of this database, and MariaDB has no such default")]
+    NewEncryptedDatabase,
     #[error("cannot translate the statement")]
     Unreadable(#[from] dm_ddl::Error),
 }
@@ -96,6 +120,8 @@ impl Coded for TranslationRefusal {
             Self::Collation { .. } => COLLATION,
             Self::Unsupported(_) => UNSUPPORTED,
             Self::Engine { .. } => ENGINE,
+            Self::Unencrypted { .. } => UNENCRYPTED,
+            Self::NewEncryptedDatabase => NEW_ENCRYPTED_DATABASE,
             Self::Unreadable(_) => UNREADABLE,
         }
     }

@@ -13,6 +13,7 @@ use dm_model::TableName;
 
 use crate::binary_columns::BinaryColumns;
 use crate::collation::charset_of;
+use crate::encryption::Plan;
 use crate::index::{column_definitions, uses};
 use crate::mapping::{Mapping, is_bytes};
 use crate::refusal::Unsupported;
@@ -39,6 +40,7 @@ pub(crate) struct SourceDdl<'a> {
     pub(crate) before: Option<&'a Table>,
     /// The source's table definition after the statement, if it is known.
     pub(crate) after: Option<&'a Table>,
+    pub(crate) encryption: Plan,
 }
 
 impl<'a> SourceDdl<'a> {
@@ -57,7 +59,7 @@ impl<'a> SourceDdl<'a> {
             piece,
             after.and_then(Table::default_charset),
         );
-        Self { servers, mapping, piece, before, after }
+        Self { servers, mapping, piece, before, after, encryption: Plan::NoOption }
     }
 
     pub(crate) fn sql_mode(&self) -> SqlMode {

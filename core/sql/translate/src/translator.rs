@@ -39,6 +39,7 @@ use crate::check::own_results::OwnResults;
 use crate::check::pre_alter::{PreAlterCheck, StopsIf};
 use crate::check::value_check::ValueCheck;
 use crate::collation::{Collations, has_same_rules};
+use crate::encryption::{self, Unencrypted};
 use crate::expression::mentions;
 use crate::implicit_keys::ImplicitKeys;
 use crate::mapping::is_bytes;
@@ -86,6 +87,7 @@ pub struct Translator {
     pub policy: CollationPolicy,
     pub binary_columns: BinaryColumns,
     pub table_ids: TableIds,
+    pub unencrypted: Unencrypted,
 }
 
 impl Translator {
@@ -95,6 +97,7 @@ impl Translator {
             policy,
             binary_columns: BinaryColumns::default(),
             table_ids: TableIds::default(),
+            unencrypted: Unencrypted::default(),
         }
     }
 
@@ -110,6 +113,12 @@ impl Translator {
         Self { table_ids: table_ids.clone(), ..self }
     }
 
+    /// Applies the task's `accept-unencrypted-tables`.
+    #[must_use]
+    pub fn with_unencrypted(self, unencrypted: Unencrypted) -> Self {
+        Self { unencrypted, ..self }
+    }
+
     /// Translates a piece of the source's binlog.
     ///
     /// # Errors
@@ -121,7 +130,9 @@ impl Translator {
     ) -> Result<Translation, TranslationRefusal> {
         check_engines(piece, self.servers.target.product)?;
         match &piece.statement().body {
-            Body::Database(_) | Body::CreateTable(_) => self.definition(piece, subject.target),
+            Body::Database(_) | Body::CreateTable(_) => {
+                self.definition(piece, subject.target, self.unencrypted)
+            }
             Body::AlterTable(_) => self.alter(piece, subject),
             Body::CreateIndex { .. } => self.create_index(piece, subject),
             Body::DropIndex { name, .. }
@@ -150,6 +161,15 @@ impl Translator {
         sql: &str,
         schema: &str,
     ) -> Result<(Piece, BTreeSet<String>), TranslationRefusal> {
+        self.create(sql, schema, self.unencrypted)
+    }
+
+    fn create(
+        &self,
+        sql: &str,
+        schema: &str,
+        unencrypted: Unencrypted,
+    ) -> Result<(Piece, BTreeSet<String>), TranslationRefusal> {
         let context = ParseContext {
             flavor: self.servers.source.product.flavor(),
             ..ParseContext::default()
@@ -159,14 +179,15 @@ impl Translator {
             .ok_or(dm_ddl::Error::Empty)?;
         check_engines(&piece, self.servers.target.product)?;
 
-        let Translation { steps, warnings } = self.definition(&piece, None)?;
+        let Translation { steps, warnings } = self.definition(&piece, None, unencrypted)?;
         Ok((steps.into_iter().next().ok_or(dm_ddl::Error::Empty)?.piece, warnings))
     }
 
     /// The definition that the target gets for a table of the source; `None` if the translation is
     /// refused.
     pub fn table_def(&self, name: &TableName, table: &Table) -> Option<Table> {
-        let (piece, _) = self.translate_create(&table.to_create_sql(name), &name.schema).ok()?;
+        let sql = table.to_create_sql(name);
+        let (piece, _) = self.create(&sql, &name.schema, Unencrypted::Accepted).ok()?;
         parse_create(piece.text(), SqlMode::default()).ok().map(|(_, _, table)| table)
     }
 
@@ -301,10 +322,12 @@ impl Translator {
         &self,
         piece: &Piece,
         target: Option<&TableName>,
+        unencrypted: Unencrypted,
     ) -> Result<Translation, TranslationRefusal> {
         let piece = without_version_comments(piece, self.servers.target.product)?;
         let (after, keys) = piece.table_def_after(None, None).unzip();
-        let ddl = self.source_ddl(&piece, None, after.as_ref());
+        let encryption = encryption::plan(&self.servers, unencrypted, &piece)?;
+        let ddl = SourceDdl { encryption, ..self.source_ddl(&piece, None, after.as_ref()) };
         let keys = ImplicitKeys::new(keys.unwrap_or_default());
 
         let mut warnings = BTreeSet::new();
@@ -400,7 +423,9 @@ impl Translator {
             _ => Vec::new(),
         };
 
-        let ddl = self.source_ddl(&piece, before.as_ref(), after.as_ref());
+        let encryption = encryption::plan(&self.servers, self.unencrypted, &piece)?;
+        let ddl =
+            SourceDdl { encryption, ..self.source_ddl(&piece, before.as_ref(), after.as_ref()) };
         let with_copy = |reason| Unsupported { advice: copy_again(&piece), ..reason };
         let table = table_of(&piece);
 

@@ -22,6 +22,8 @@ pub(super) fn to_section(object: &Value) -> Value {
         "password-file": object["password_file"],
         "enable-cleartext-plugin": object["enable_cleartext_plugin"],
         "accept-invoker-functions": object["accept_invoker_functions"],
+        "accept-unencrypted-tables": object["accept_unencrypted_tables"],
+        "ssl-mode": object["ssl_mode"],
         "session": object["session"],
         "security": {
             "ssl-ca-base64": pem("ssl_ca_content"),
@@ -58,6 +60,8 @@ pub(super) fn from_section(section: &Db, default_port: u16) -> Value {
         "password_file": section.password_file,
         "enable_cleartext_plugin": section.enable_cleartext_plugin,
         "accept_invoker_functions": section.accept_invoker_functions,
+        "accept_unencrypted_tables": section.accept_unencrypted_tables,
+        "ssl_mode": section.ssl_mode,
         "security": security,
     })
 }

@@ -7,7 +7,8 @@
 use std::time::Duration;
 
 use dm_config::SourceConfig;
-use dm_model::SourceId;
+use dm_model::{SourceId, error::Retry};
+use dm_mysql::connector::encryption::find_unencrypted;
 use dm_proto::pb::{self, RelayOp, RelayOpV2, worker_client::WorkerClient};
 use dm_state::{
     Command, State,
@@ -30,6 +31,28 @@ use crate::{
 
 /// Deleting many objects from a bucket is slow.
 const PURGE_LIMIT: Duration = Duration::from_secs(300);
+
+/// Refuses a relay log that would be the first to read the source's rows in plain text. No task's
+/// precheck precedes it.
+pub(super) async fn check_encryption(
+    context: &Context,
+    source: &SourceConfig,
+) -> Result<(), Error> {
+    let is_read_already = {
+        let state = context.cluster.local();
+        let stored = state.source(&source.source_id);
+        stored.is_some_and(|stored| SourceConfig::enables_relay(stored.config.as_str()))
+            || state.subtasks_of_source(&source.source_id).next().is_some()
+    };
+    if !source.enable_relay || is_read_already || context.access.options.settings.trusts_network {
+        return Ok(());
+    }
+
+    match find_unencrypted(&source.database(context.secret_key.as_ref())?).await {
+        Some(found) => Err(Error::Database(dm_mysql::Error::caller(Retry::Never, found))),
+        None => Ok(()),
+    }
+}
 
 /// `start-relay` and `stop-relay`: they edit `enable-relay` in the stored source file.
 pub(crate) async fn switch(
@@ -68,6 +91,7 @@ pub(crate) async fn switch(
     let (config, _) = SourceConfig::parse(&text)?;
     if enables {
         crate::api::password::check_relay_dir(context, leading, &config)?;
+        check_encryption(context, &config).await?;
     }
 
     let result = set(leading, SetRelay { config: ConfigText::new(text), ..resumed(source) }).await;

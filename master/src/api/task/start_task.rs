@@ -13,7 +13,7 @@ use dm_config::{
 };
 use dm_model::{Revision, SourceId, SubtaskId, TaskName};
 use dm_mysql::session_setup::foreign_key_checks;
-use dm_precheck::{Checkpoints, FindingLimits, PrecheckResult};
+use dm_precheck::{Checkpoints, FindingLimits, PrecheckResult, encryption};
 use dm_proto::pb;
 use dm_shard::Mode;
 use dm_state::{
@@ -53,6 +53,8 @@ pub(crate) struct CheckedTask {
     /// For a reverse task: the validation results that it begins with, instead of scanning all
     /// rows.
     inheritance: Option<Inheritance>,
+    /// A cutover starts it, between servers that have exchanged rows already.
+    is_of_cutover: bool,
 }
 
 impl CheckedTask {
@@ -65,6 +67,13 @@ impl CheckedTask {
         checkpoints: Checkpoints,
     ) -> Result<PrecheckResult, ApiError> {
         let Self { task, subtasks, warnings, .. } = self;
+        let permits_plain_text =
+            self.is_of_cutover || context.access.options.settings.trusts_network;
+        if !permits_plain_text && let Some(failed) = encryption::check(subtasks).await {
+            let report = PrecheckResult::new(vec![failed], limits).text();
+            return Err(ApiError::PrecheckFailed { report });
+        }
+
         let dumps = Dumps { context, task_yaml: &self.text };
         let verdict = dm_precheck::run(
             task,
@@ -98,10 +107,13 @@ pub(crate) async fn start(
     leading: &Arc<LeaderState>,
     request: pb::StartTaskRequest,
 ) -> Result<StartedTask, ApiError> {
-    Box::pin(start_inheriting(context, leading, request, None)).await
+    let parsed = parse(context, &leading.read().await?, request.task.clone(), &request.start_time)?;
+    let _task_lock = context.task_locks.take(&parsed.task.name)?;
+    Box::pin(start_locked(context, leading, parsed, request)).await
 }
 
-/// As [`start`]. If the request removes the meta data, validation begins with `inheritance`.
+/// As [`start`], for a cutover. If the request removes the meta data, validation begins with
+/// `inheritance`.
 pub(crate) async fn start_inheriting(
     context: &Context,
     leading: &Arc<LeaderState>,
@@ -109,7 +121,7 @@ pub(crate) async fn start_inheriting(
     inheritance: Option<Inheritance>,
 ) -> Result<StartedTask, ApiError> {
     let parsed = parse(context, &leading.read().await?, request.task.clone(), &request.start_time)?;
-    let parsed = CheckedTask { inheritance, ..parsed };
+    let parsed = CheckedTask { inheritance, is_of_cutover: true, ..parsed };
     let _task_lock = context.task_locks.take(&parsed.task.name)?;
     Box::pin(start_locked(context, leading, parsed, request)).await
 }
@@ -417,7 +429,15 @@ pub(crate) fn parse(
     };
     task.check_start(start_time.as_deref())?;
 
-    Ok(CheckedTask { inheritance: None, task, text, subtasks, start_time, warnings })
+    Ok(CheckedTask {
+        inheritance: None,
+        is_of_cutover: false,
+        task,
+        text,
+        subtasks,
+        start_time,
+        warnings,
+    })
 }
 
 /// The sources to start, and those of `-s` that the file does not have. Without `-s` all sources of

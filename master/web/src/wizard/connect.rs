@@ -23,8 +23,9 @@ const MAX_SOURCES: usize = 64;
 /// for this one.
 const ASSUMED: Platform = Platform::new(Product::MySql, (8, 4, 0));
 
-const TLS_MODES: [(&str, &str); 4] = [
-    ("", "Only if a certificate is given"),
+const TLS_MODES: [(&str, &str); 5] = [
+    ("", "If the server offers it"),
+    ("DISABLED", "Disabled"),
     ("REQUIRED", "Required"),
     ("VERIFY_CA", "Required, verify the CA"),
     ("VERIFY_IDENTITY", "Required, verify the CA and the host name"),

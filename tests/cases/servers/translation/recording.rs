@@ -121,6 +121,7 @@ fn tidb_gets_the_statements_that_a_real_one_has_taken() -> Result<()> {
             policy: CollationPolicy::Loose,
             binary_columns: Default::default(),
             table_ids: Default::default(),
+            unencrypted: Default::default(),
         };
 
         let entries = recorded.split("\n\n").filter_map(|entry| entry.split_once("\n  verdict: "));

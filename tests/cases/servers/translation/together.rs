@@ -35,6 +35,7 @@ fn tidb_gets_the_whole_alter_first_and_a_real_one_has_seen_it() -> Result<()> {
         policy: CollationPolicy::Loose,
         binary_columns: Default::default(),
         table_ids: Default::default(),
+        unencrypted: Default::default(),
     };
 
     let recorded = fs::read_to_string(RECORDING)?;

@@ -231,6 +231,7 @@ fn config() -> Config {
             policy: CollationPolicy::Loose,
             binary_columns: Default::default(),
             table_ids: Default::default(),
+            unencrypted: Default::default(),
         }),
         has_condition: false,
         allows_auto_copy: false,

@@ -384,6 +384,7 @@ fn translator(shape: Shape) -> dm_translate::Translator {
         policy: CollationPolicy::Loose,
         binary_columns: Default::default(),
         table_ids: Default::default(),
+        unencrypted: Default::default(),
     }
 }
 

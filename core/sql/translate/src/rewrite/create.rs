@@ -40,6 +40,11 @@ impl Rewrite<'_> {
             let partitions = self.editor.find(start..end, &["PARTITION"]).unwrap_or(end);
             self.table_options(std::iter::once(start..partitions))?;
             self.partition_options(partitions..end);
+
+            // The source has encrypted the table by default.
+            if let Some(option) = self.take_encryption() {
+                self.editor.append(last.end, option);
+            }
         }
 
         Ok(self.editor.text(self.editor.all()))
@@ -68,7 +73,7 @@ impl Rewrite<'_> {
                 "CHARACTER" | "CHAR" | "CHARSET" | "COLLATE" if collation.is_some() => {
                     self.editor.remove(start..end)
                 }
-                "ENCRYPTION" => self.leave_out_option("ENCRYPTION", start..end),
+                "ENCRYPTION" => self.encryption_option(start..end),
                 "COMMENT" if !self.ddl.servers.is_to_mariadb() => {
                     self.leave_out_option("COMMENT", start..end)
                 }

@@ -12,16 +12,15 @@ use dm_ddl::create_table::TableOption;
 
 use super::Rewrite;
 use crate::collation::charset_clause;
+use crate::encryption::{self, Plan};
 use crate::refusal::TranslationRefusal;
 
 /// Options that need files, encryption keys or plugins of the source's machine. The target decides
 /// itself how it stores a table.
-const STORAGE: [&str; 14] = [
+const STORAGE: [&str; 12] = [
     "AUTOEXTEND_SIZE",
     "COMPRESSION",
     "DATA DIRECTORY",
-    "ENCRYPTED",
-    "ENCRYPTION",
     "ENCRYPTION_KEY_ID",
     "ENGINE_ATTRIBUTE",
     "INDEX DIRECTORY",
@@ -126,6 +125,10 @@ impl Rewrite<'_> {
 
     fn other_option(&mut self, run: Range<usize>) {
         let name = self.option_name(run.start);
+        if encryption::OPTIONS.contains(&name.as_str()) {
+            return self.encryption_option(run);
+        }
+
         let is_alter = self.ddl.piece.kind() == StatementKind::AlterTable;
         let is_unknown_to_tidb =
             name == "INSERT_METHOD" || (is_alter && TUNING.contains(&name.as_str()));
@@ -156,11 +159,26 @@ impl Rewrite<'_> {
         }
     }
 
-    pub(super) fn leave_out_option(&mut self, name: &str, run: Range<usize>) {
-        // MySQL 8 prints ENCRYPTION='N' for every schema.
-        if !(name == "ENCRYPTION" && self.editor.word(run.end - 1) == "N") {
-            self.warn(format!("the option {name} is left out, so the target's own settings apply"));
+    /// Replaces an option about encryption with the target's, or removes it.
+    pub(super) fn encryption_option(&mut self, run: Range<usize>) {
+        let option = self.take_encryption();
+        self.editor.replace(run, option.unwrap_or_default());
+    }
+
+    /// The option that the statement still needs. It is returned once.
+    pub(super) fn take_encryption(&mut self) -> Option<&'static str> {
+        match std::mem::replace(&mut self.ddl.encryption, Plan::NoOption) {
+            Plan::Option(option) => Some(option),
+            Plan::Lost => {
+                self.warn("the source encrypts it on its disks, and DM does not in the target");
+                None
+            }
+            Plan::NoOption => None,
         }
+    }
+
+    pub(super) fn leave_out_option(&mut self, name: &str, run: Range<usize>) {
+        self.warn(format!("the option {name} is left out, so the target's own settings apply"));
         self.editor.remove(run);
     }
 

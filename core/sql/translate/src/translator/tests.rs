@@ -17,6 +17,7 @@ fn translate(columns: &str, sql: &str) -> Result<Translation, TranslationRefusal
         policy: CollationPolicy::Loose,
         binary_columns: Default::default(),
         table_ids: Default::default(),
+        unencrypted: Default::default(),
     };
 
     let before = parse_create(&format!("CREATE TABLE t {columns}"), SqlMode::default())
@@ -122,6 +123,7 @@ fn only_alters_that_compute_values_cause_a_comparison() {
         policy: CollationPolicy::Loose,
         binary_columns: Default::default(),
         table_ids: Default::default(),
+        unencrypted: Default::default(),
     };
 
     let create = "CREATE TABLE t (id INT PRIMARY KEY, d TIME(3), u TIME(3) UNIQUE, \
@@ -396,6 +398,7 @@ fn foreign_keys_are_renamed_where_the_target_does_not_do_it() {
             policy: CollationPolicy::Loose,
             binary_columns: Default::default(),
             table_ids: Default::default(),
+            unencrypted: Default::default(),
         }
         .after_renames(&piece, &renamed)
         .unwrap();
@@ -425,7 +428,8 @@ fn a_foreign_key_keeps_its_name_if_the_new_one_is_too_long() {
             servers,
             policy: CollationPolicy::Loose,
             binary_columns: Default::default(),
-            table_ids: Default::default()
+            table_ids: Default::default(),
+            unencrypted: Default::default(),
         }
         .after_renames(&piece, &renamed)
         .unwrap()

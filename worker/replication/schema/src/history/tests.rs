@@ -476,6 +476,7 @@ fn translated(table: &Table, to: Product) -> Table {
         policy: CollationPolicy::Loose,
         binary_columns: Default::default(),
         table_ids: Default::default(),
+        unencrypted: Default::default(),
     }
     .table_def(&dm_model::TableName::new("s", "t"), table)
     .unwrap()

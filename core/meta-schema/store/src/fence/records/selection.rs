@@ -128,6 +128,38 @@ pub async fn removed_sources(
     Ok(removed)
 }
 
+/// The target tables to which each present or former source of the task has written. A source
+/// without a selection is left out.
+///
+/// # Errors
+/// As [`load`].
+pub async fn written_tables(
+    conn: &mut Conn,
+    target: &FenceTarget,
+) -> Result<BTreeMap<SourceId, BTreeSet<TableName>>> {
+    let selections = load_of_task(conn, target).await?;
+    let mut written = BTreeMap::new();
+    if selections.is_empty() {
+        return Ok(written);
+    }
+
+    let mut unseen = super::task_fact::unseen_tables(conn, target).await?;
+    let mut stored = table_def::tables_of_task(conn, target).await?;
+    for (source, Selection { rules, .. }) in selections {
+        // A dropped shard may have left its rows, so tables that are gone count too.
+        let tables = stored.remove(&source).unwrap_or_default().tables.into_keys();
+        let tables = tables.chain(unseen.remove(&source).unwrap_or_default());
+
+        let id = SourceId::parse(source).map_err(corrupt)?;
+        let router = rules.router(&id).map_err(corrupt)?;
+        let routes = tables.filter_map(|table| router.route_table(&table, id.as_str()).ok());
+        let targets = routes.map(|route| route.table).collect();
+        written.insert(id, targets);
+    }
+
+    Ok(written)
+}
+
 /// The tables that any shard of the task has migrated, and for which `is_excluded` holds now. A
 /// source need not have run with its new rules yet. `references` are the task's present ones.
 ///
