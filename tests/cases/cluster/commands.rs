@@ -814,8 +814,10 @@ async fn a_new_copy_refuses_rows_that_the_task_has_not_written() -> Result<()> {
     let text = fixture.task("t", "all", &["one"], "app");
     let plain = fixture.file("plain.yaml", &text)?;
     let answer = dmctl.json(&["start-task", &plain]).await?;
-    refused(&answer, 26005)?;
-    super::fixture::says(&answer, &["already have rows: `app`.`users`", "on-duplicate-logical"])?;
+    super::fixture::says(
+        &answer,
+        &["code=26005", "already have rows: `app`.`users`", "on-duplicate-logical"],
+    )?;
     assert_eq!(fixture.target.text("SELECT name FROM app.users").await?, "old");
 
     let decided = text.replace("pool-size: 2", "on-duplicate-logical: replace");
