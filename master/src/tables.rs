@@ -10,7 +10,9 @@ use dm_config::SubtaskConfig;
 use dm_model::{SourceId, TableName, error::Scope};
 use dm_mysql::{Connector, Purpose, SelectedSchemas};
 use dm_precheck::gather::meta_tables;
-use dm_store::fence::{current_table_def, table_stream::detached_tables};
+use dm_store::fence::{
+    current_table_def, table_stream::detached_tables, task_fact::recall_real_tables,
+};
 use tokio::time::timeout;
 
 use crate::error::Error;
@@ -38,14 +40,21 @@ pub(crate) async fn replicated(subtask: &SubtaskConfig) -> Result<BTreeSet<Table
         })?
         .map_err(|error| Error::of_database(Scope::Upstream, error))?;
 
-    Ok(subtask
-        .taken_in(entries.into_iter().filter(|entry| entry.is_table()).map(|entry| entry.name))?)
+    let names: Vec<TableName> =
+        entries.into_iter().filter(|entry| entry.is_table()).map(|entry| entry.name).collect();
+    let mut subtask = subtask.clone();
+    subtask.choose_real_tables(&names, &block_allow);
+
+    Ok(subtask.taken_in(names)?)
 }
 
 /// The tables that replication knows at its current position. Replication is behind the source,
 /// which may have dropped or renamed some of them since.
 pub(crate) async fn followed(subtask: &SubtaskConfig) -> Result<BTreeSet<TableName>, Error> {
-    let mut names = subtask.taken_in(stored(subtask).await?)?;
+    let mut recalled = subtask.clone();
+    in_target(subtask, Box::pin(async { Ok(recall_real_tables(&mut recalled).await?) })).await?;
+
+    let mut names = recalled.taken_in(stored(subtask).await?)?;
     names.extend(detached(subtask).await?);
     Ok(names)
 }

@@ -5,6 +5,7 @@
 //! logs and files.
 
 pub mod copy_rules;
+pub mod tool_tables;
 mod unsupported;
 pub mod write_rules;
 
@@ -18,7 +19,7 @@ use dm_rules::{
     CaseSensitivity, EventName, Regexes,
     block_allow::{self, BlockAllowList},
     event_filter::{self, EventFilter, FilterDecision},
-    online_ddl::{OnlineDdl, TableKind},
+    online_ddl::TableKind,
     reference,
     route::{self, Router},
     table_ids::TableIds,
@@ -64,6 +65,10 @@ pub struct SubtaskConfig {
     #[serde(default, skip_serializing_if = "TableIds::is_empty")]
     pub table_ids: TableIds,
     pub online_ddl: OnlineDdlPatterns,
+    /// The source's tables that the subtask migrates although they match those patterns. The target
+    /// stores them, so the set is empty until it is read from there.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub real_tables: BTreeSet<TableName>,
     pub from: DbConfig,
     /// The source's `read-replica`; see [`Self::copy_from`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -168,6 +173,7 @@ impl SubtaskConfig {
             binary_columns: task.binary_columns.clone(),
             table_ids: task.table_ids.clone(),
             online_ddl: task.online_ddl.clone(),
+            real_tables: BTreeSet::new(),
             read_replica: source.read_replica.as_ref().map(|it| Box::new(it.database(&from))),
             scans_replica: source.read_replica.as_ref().is_some_and(|it| it.validate),
             from,
@@ -282,16 +288,9 @@ impl SubtaskConfig {
     /// As [`rules`](Self::rules).
     pub fn table_filter(&self) -> Result<impl Fn(&TableName) -> bool + Send + Sync + use<>, Error> {
         let rules = self.rules()?;
-        let patterns = &self.online_ddl;
-
-        // The patterns were checked when the task file was read.
-        let tools = if patterns.enabled {
-            OnlineDdl::compile(&patterns.shadow_table_rules, &patterns.trash_table_rules).ok()
-        } else {
-            None
-        };
+        let tools = self.tool_patterns();
         let is_real = move |name: &TableName| {
-            tools.as_ref().is_none_or(|tools| tools.kind(&name.table) == TableKind::Real)
+            tools.as_ref().is_none_or(|tools| tools.kind_of(name) == TableKind::Real)
         };
 
         Ok(move |name: &TableName| rules.block_allow.allows_table(name) && is_real(name))

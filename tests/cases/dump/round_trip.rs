@@ -4,7 +4,12 @@
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
-use dm_tests::{config_text, contents, server::Version, wait, writer::Writer};
+use dm_tests::{
+    config_text, contents,
+    server::{Server, ServerOptions, Version},
+    wait,
+    writer::Writer,
+};
 use mysql_async::prelude::Queryable;
 
 use crate::dump::fixture::{Fixture, LIMIT};
@@ -126,4 +131,33 @@ async fn a_throttled_dump_reads_every_row_once() -> Result<()> {
         (&fixture.myloader(Version::MARIADB_10_11).await?, "shop"),
     )
     .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_table_is_left_out_for_its_name_unless_that_is_accepted() -> Result<()> {
+    let fixture = Fixture::start(Version::MARIADB_10_11, 1).await?;
+    let tables = ["CREATE TABLE shop._t_old LIKE shop.t", "CREATE TABLE shop._u_old LIKE shop.t"];
+    fixture.source.execute(&tables).await?;
+    let dmctl = fixture.cluster.dmctl();
+    let dir = "loader: {dir: out}";
+
+    fixture.start_task("name: dump\ntask-mode: dump\n", dir).await?;
+    let status = fixture.wait_stage("Paused").await?.to_string();
+    ensure!(status.contains("left out: `shop`.`_t_old`\""), "{status}");
+    dmctl.ok(&["stop-task", "dump"]).await?;
+
+    fixture.start_task("name: dump\ntask-mode: dump\nonline-ddl: false\n", dir).await?;
+    fixture.wait_stage("Finished").await?;
+    dmctl.ok(&["stop-task", "dump"]).await?;
+
+    // A load has only the dump to decide by.
+    let target = Server::start(Version::MARIADB_10_11, ServerOptions::default()).await?;
+    let head = config_text::task_head("dump", "load", &config_text::database(target.port()));
+    let refusal = fixture.start_task(&head, dir).await.err().context("the load has started")?;
+    ensure!(refusal.to_string().contains("left out: `shop`.`_t_old`"), "{refusal}");
+
+    fixture.start_task(&format!("{head}ignore-checking-items: [online_ddl]\n"), dir).await?;
+    fixture.wait_stage("Finished").await?;
+    ensure!(contents::tables(&target, "shop").await? == ["_u_old", "t"]);
+    Ok(())
 }

@@ -299,6 +299,33 @@ async fn an_incremental_task_begins_in_the_middle(pair: Pair) -> Result<()> {
     run.drain().await
 }
 
+async fn a_table_without_a_base_table_is_real(mut pair: Pair) -> Result<()> {
+    create_tables(&pair, &["users", "_users_old", "_orders_old"]).await?;
+    pair.mode = "full";
+    let failure = pair.spawn().await?.failure().await?;
+    ensure!(failure.report.code == 63602, "{failure:#?}");
+    ensure!(failure.report.message.ends_with(": `app`.`_users_old`"), "{failure:#?}");
+
+    pair.mode = "all";
+    let run = pair.begin().await?;
+    same(&pair, &run, "app", &["_orders_old", "users"]).await?;
+
+    // The choice stays, although it would now be the opposite.
+    pair.on_source(&["RENAME TABLE app.users TO app.orders"]).await?;
+    let run = fail_over(&pair, run).await?;
+    pair.on_source(&[
+        "ALTER TABLE app._orders_old ADD n INT",
+        "UPDATE app._orders_old SET n = id",
+        "UPDATE app._users_old SET v = 0",
+    ])
+    .await?;
+    same(&pair, &run, "app", &["_orders_old", "orders"]).await?;
+
+    run.drain().await
+}
+
+on_pairs!(a_table_without_a_base_table_is_real: mariadb_to_mariadb = (MariaDb, MariaDb, true));
+
 on_pairs!(an_incremental_task_begins_in_the_middle: mariadb_to_mariadb = (MariaDb, MariaDb, true));
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

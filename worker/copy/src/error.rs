@@ -119,6 +119,8 @@ pub enum Error {
     },
     #[error(transparent)]
     Route(#[from] dm_rules::Error),
+    #[error(transparent)]
+    LeftOut(#[from] dm_config::subtask::tool_tables::LeftOut),
     #[error("rows of {table} cannot be copied to {target}")]
     Mapping {
         table: TableName,
@@ -238,6 +240,7 @@ impl Error {
             Self::TableDef { .. }
             | Self::Translate { .. }
             | Self::Route(_)
+            | Self::LeftOut(_)
             | Self::IgnoredColumns(_)
             | Self::Mapping { .. }
             | Self::Engine(_)
@@ -265,6 +268,7 @@ impl Coded for Error {
             Self::Translate { source, .. } => source.code(),
             Self::IgnoredColumns(error) => error.code(),
             Self::Route(error) => error.code(),
+            Self::LeftOut(error) => error.code(),
             Self::Load(error) => error.code(),
             Self::Read(error) => workaround::specific(READ, dm_mysql::error_number::number(error)),
             Self::TableDef { .. } | Self::ListMoves | Self::Altered { .. } | Self::Value { .. } => {

@@ -42,7 +42,7 @@ pub(super) async fn list(
     let selected = selected_schemas(conn, rules).await?;
     let all = selected.tables(conn).await?;
     let is_real = |entry: &TableEntry| {
-        online_ddl.is_none_or(|patterns| match patterns.kind(&entry.name.table) {
+        online_ddl.is_none_or(|patterns| match patterns.kind_of(&entry.name) {
             TableKind::Real => true,
             TableKind::Ghost | TableKind::Trash => false,
         })

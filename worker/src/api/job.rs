@@ -8,6 +8,7 @@ use dm_dump::reader;
 use dm_model::{Flavor, error::Report};
 use dm_proto::pb::{JobRequest, JobResponse, job_request::Job};
 use dm_runtime::isolated;
+use dm_store::fence::task_fact::recall_real_tables;
 use dm_subtask::{assignment::PasswordKey, config::ResolvedSubtask, validation::peers};
 use serde::Serialize;
 use tonic::Status;
@@ -19,10 +20,16 @@ pub(super) async fn run(request: JobRequest, key: PasswordKey) -> Result<JobResp
 
 async fn execute(request: JobRequest, key: PasswordKey) -> Result<JobResponse, Status> {
     let JobRequest { task_yaml, source_yaml, job } = request;
-    let config = match ResolvedSubtask::parse(&task_yaml, &source_yaml, &key) {
+    let mut config = match ResolvedSubtask::parse(&task_yaml, &source_yaml, &key) {
         Ok(resolved) => resolved.config,
         Err(report) => return respond::<()>(&Err(report)),
     };
+
+    if matches!(job, Some(Job::CompareIdle(_) | Job::Reconcile(_)))
+        && let Err(error) = Box::pin(recall_real_tables(&mut config)).await
+    {
+        return respond::<()>(&Err(Report::of(&error, error.retry())));
+    }
 
     match job
         .ok_or_else(|| Status::unimplemented("this version of dm-worker does not know the job"))?

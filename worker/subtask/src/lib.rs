@@ -23,4 +23,5 @@ pub mod start_queue;
 pub mod status;
 
 pub mod target;
+pub mod tool_tables;
 pub mod validation;

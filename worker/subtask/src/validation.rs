@@ -42,7 +42,14 @@ pub fn peers(
 ) -> Vec<SubtaskConfig> {
     let Ok((task, _)) = TaskConfig::parse(task_yaml) else { return Vec::new() };
     let resolve = |yaml: &String| {
-        SubtaskConfig::resolve(&task, &SourceConfig::parse(yaml).ok()?.0, key.known()).ok()
+        let mut peer =
+            SubtaskConfig::resolve(&task, &SourceConfig::parse(yaml).ok()?.0, key.known()).ok()?;
+
+        // A peer may not have chosen its real tables yet. Only those matter here that are shards
+        // like ours, and they have the same name in some database.
+        let names = own.real_tables.iter().map(|name| name.table.as_str());
+        peer.real_tables = names.map(|name| dm_model::TableName::new("", name)).collect();
+        Some(peer)
     };
     source_yamls.iter().filter_map(resolve).filter(|peer| peer.id != own.id).collect()
 }

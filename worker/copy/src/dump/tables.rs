@@ -110,7 +110,12 @@ async fn read_tables(
     resolved: &ResolvedSubtask,
     create_times: &Arc<CreateTimes>,
 ) -> Result<Vec<SourceTable>, Error> {
-    let entries = source::list(conn, &resolved.rules, resolved.online_ddl.as_ref()).await?;
+    let mut config = resolved.config.clone();
+    let all = dm_subtask::tool_tables::list(conn, &resolved.rules).await?;
+    config.choose_real_tables(&all, &resolved.rules.block_allow);
+    config.check_left_out(&all, &resolved.rules.block_allow)?;
+
+    let entries = source::list(conn, &resolved.rules, config.tool_patterns().as_ref()).await?;
     let mut identities = identity::all(conn, &entries).await?;
     let mut tables = Vec::with_capacity(entries.len());
     let names: Vec<&TableName> = entries.iter().map(|entry| &entry.name).collect();

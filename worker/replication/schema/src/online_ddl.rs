@@ -129,7 +129,7 @@ impl Rewriter<'_> {
     fn on_tool_table(&mut self, table: &TableName, piece: &Piece) -> Result<(), dm_ddl::Error> {
         let statement =
             GhostDdl { sql: piece.text().to_owned(), sql_mode: self.context.sql_mode.0 };
-        let is_ghost = self.patterns.kind(&table.table) == TableKind::Ghost
+        let is_ghost = self.patterns.kind_of(table) == TableKind::Ghost
             && self.block_allow.allows_schema(&table.schema);
 
         match (piece.kind(), self.get(table)) {
@@ -266,7 +266,7 @@ impl Rewriter<'_> {
         let is_in_target =
             original.is_some() || known.as_ref().and_then(ToolTable::keeps) == Some(real);
         let before = self.table_defs.table(real);
-        let is_named_ghost = self.patterns.kind(&from.table) == TableKind::Ghost;
+        let is_named_ghost = self.patterns.kind_of(from) == TableKind::Ghost;
         let pieces = match known {
             _ if !is_in_target => Err(SwapProblem::NoOriginal),
             Some(ToolTable::Ghost(ghost)) if !ghost.statements.is_empty() => {
@@ -375,7 +375,7 @@ impl Rewriter<'_> {
 
     /// Whether the name is that of a tool table.
     fn is_tools(&self, table: &TableName) -> bool {
-        self.patterns.kind(&table.table) != TableKind::Real
+        self.patterns.kind_of(table) != TableKind::Real
     }
 
     /// The state of a tool table, including the effect of this statement's earlier pieces.

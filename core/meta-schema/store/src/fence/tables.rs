@@ -146,6 +146,7 @@ const COLUMNS: [(&str, &str); 24] = [
   ignored_columns LONGTEXT,
   selection LONGTEXT,
   errant_gtids LONGTEXT,
+  real_tables LONGTEXT,
   PRIMARY KEY (task, source)",
     ),
     (
@@ -263,10 +264,11 @@ const COLUMNS: [(&str, &str); 24] = [
 ];
 
 /// Columns that the tables of an earlier release lack: the table, the column and its type.
-const ADDED_COLUMNS: [(&str, &str, &str); 6] = [
+const ADDED_COLUMNS: [(&str, &str, &str); 7] = [
     (CHUNK, "src_partitions", "TEXT NULL"),
     (FACT, "selection", "LONGTEXT"),
     (FACT, "errant_gtids", "LONGTEXT"),
+    (FACT, "real_tables", "LONGTEXT"),
     (KEPT_ROWS, "version", "BIGINT NOT NULL DEFAULT 0"),
     (VALIDATION, "postponed", "MEDIUMTEXT"),
     (VALIDATION, "rescans", "MEDIUMTEXT"),

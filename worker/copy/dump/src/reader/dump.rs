@@ -36,6 +36,8 @@ pub struct Dump {
     size_bytes: u64,
     options: Options,
     n_threads: usize,
+    /// The subtask, if it has `task-mode: load`.
+    without_source: Option<Box<SubtaskConfig>>,
 }
 
 /// The folder of a subtask's dump, and the file's name if `dir` names a single SQL file.
@@ -77,8 +79,14 @@ impl Dump {
             return Err(Error::NotFound(storage.describe(&file.unwrap_or_default())));
         }
 
+        // Without a source, only the dump shows which tables merely have a tool's name. So all of
+        // them are inspected.
+        let without_source = (!subtask.mode.has_source()).then(|| Box::new(subtask.clone()));
+        let mut inspected = subtask.clone();
+        inspected.online_ddl.enabled &= without_source.is_none();
+
         let options = Options {
-            includes: Arc::new(subtask.table_filter().map_err(Box::new)?),
+            includes: Arc::new(inspected.table_filter().map_err(Box::new)?),
             time_zone: subtask.timezone.as_ref().map(ToString::to_string),
             escapes_backslash: subtask.load.escape_backslash,
             limits,
@@ -92,6 +100,7 @@ impl Dump {
             size_bytes,
             options,
             n_threads,
+            without_source,
         })
     }
 
@@ -131,11 +140,30 @@ impl Dump {
             }
         }
 
+        self.remove_tool_tables(inspection)?;
         if inspection.contents.tables.is_empty() {
             Err(Error::NoTables(self.files.storage.to_string()))
         } else {
             Ok(())
         }
+    }
+
+    /// Removes the tables that a task without a source leaves out for their names.
+    fn remove_tool_tables(&self, inspection: &mut Inspection) -> Result<(), Error> {
+        let Some(mut subtask) = self.without_source.clone() else { return Ok(()) };
+        let contents = &mut inspection.contents;
+        let allowed = subtask.rules().map_err(Box::new)?.block_allow;
+
+        let all: Vec<_> = contents.tables.keys().cloned().collect();
+        subtask.choose_real_tables(&all, &allowed);
+        let left_out = subtask.check_left_out(&all, &allowed)?;
+
+        contents.tables.retain(|table, _| !left_out.contains(table));
+        contents.segments.retain(|(table, _)| !left_out.contains(table));
+        contents.with_empty_files.retain(|table| !left_out.contains(table));
+        contents.n_skipped_tables += left_out.len();
+
+        Ok(())
     }
 
     async fn read_metadata(&self, name: &str) -> Result<Metadata, Error> {

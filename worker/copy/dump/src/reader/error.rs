@@ -66,6 +66,8 @@ pub enum Error {
     #[error("the dump at {0} has no table that the task includes")]
     NoTables(String),
     #[error(transparent)]
+    LeftOut(#[from] dm_config::subtask::tool_tables::LeftOut),
+    #[error(transparent)]
     Start(#[from] dm_dumpfile::start::Refusal),
     #[error("cannot compare the dump's positions with the source's binlog")]
     Source(#[from] Box<dm_mysql::Error>),
@@ -90,6 +92,7 @@ impl Error {
             | Self::Manifest(_)
             | Self::MissingRows { .. }
             | Self::NoTables(_)
+            | Self::LeftOut(_)
             | Self::Start(_)
             | Self::NoPosition(_)
             | Self::SeveralPositions => Retry::Never,
@@ -109,6 +112,7 @@ impl Coded for Error {
             | Self::MissingRows { .. }
             | Self::Interrupted => INCOMPLETE,
             Self::NoTables(_) => NO_TABLES,
+            Self::LeftOut(error) => error.code(),
             Self::Start(error) => error.code(),
             Self::Source(error) => error.code(),
             Self::NoPosition(_) | Self::SeveralPositions => NO_POSITION,

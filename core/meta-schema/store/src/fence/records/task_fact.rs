@@ -3,14 +3,14 @@
 //! Each *fact* is written in the transaction that makes it true. `Replay` and `Handover` concern a
 //! task that was taken over from the original DM.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use dm_config::subtask::copy_rules::CopyRules;
+use dm_config::{SubtaskConfig, subtask::copy_rules::CopyRules};
 use dm_model::{
     TableName,
     quoting::{literal, literal_or_null},
 };
-use dm_mysql::{Result, catalog::schema};
+use dm_mysql::{Connector, Purpose, Result, catalog::schema, error_number};
 use dm_original_checkpoint::{handover::Handover, replay::Replay};
 use mysql_async::{Conn, Row, prelude::Queryable};
 use serde::{Serialize, de::DeserializeOwned};
@@ -23,6 +23,8 @@ use crate::{
         tables,
     },
 };
+
+const NO_SUCH_COLUMN: u16 = 1054;
 
 /// Distinguishes binlog files with the same name, for example after RESET, by the time at which the
 /// server created them.
@@ -74,6 +76,8 @@ pub enum Fact {
     ListedRules(Option<CopyRules>),
     /// The `ignore-columns` with which the subtask last ran.
     IgnoredColumns(Vec<dm_projection::Rule>),
+    /// The subtask's [`SubtaskConfig::real_tables`].
+    RealTables(BTreeSet<TableName>),
 }
 
 /// Stores a fact.
@@ -90,6 +94,7 @@ pub fn put(target: &FenceTarget, fact: &Fact) -> SqlWrite {
         Fact::CopyRules(rules) => vec![("copy_rules", json_literal(rules))],
         Fact::ListedRules(rules) => vec![("listed_rules", json_or_null(rules.as_ref()))],
         Fact::IgnoredColumns(rules) => vec![("ignored_columns", json_literal(rules))],
+        Fact::RealTables(tables) => vec![("real_tables", json_literal(tables))],
         Fact::BinlogFile(identity) => vec![
             ("binlog_file", literal(&identity.file)),
             ("binlog_file_created", identity.created.to_string()),
@@ -227,6 +232,37 @@ pub async fn ignored_columns(
     target: &FenceTarget,
 ) -> Result<Vec<dm_projection::Rule>> {
     Ok(json(conn, target, "ignored_columns").await?.unwrap_or_default())
+}
+
+/// [`Fact::RealTables`]; empty where the meta tables are missing, or those of an earlier release.
+pub async fn real_tables(conn: &mut Conn, config: &SubtaskConfig) -> Result<BTreeSet<TableName>> {
+    let sql = format!(
+        "SELECT real_tables FROM {} WHERE task = {} AND source = {} AND real_tables IS NOT NULL",
+        TableName::new(config.meta_schema.as_str(), tables::FACT),
+        literal(config.id.task.as_str()),
+        literal(config.id.source.as_str())
+    );
+    let row: Option<Row> = match conn.query_first(sql).await {
+        Err(error) if schema::is_absent(&error) => None,
+        Err(error) if error_number::number(&error) == Some(NO_SUCH_COLUMN) => None,
+        row => row.map_err(dm_mysql::Error::query("read the facts about the subtask"))?,
+    };
+
+    row.map_or(Ok(BTreeSet::new()), |row| json_column(&row, tables::FACT, 0, "real_tables"))
+}
+
+/// Reads `config.real_tables` from the subtask's target. Afterwards its `tool_patterns` and
+/// `table_filter` say exactly which tables the worker leaves out for their names.
+///
+/// # Errors
+/// The target does not answer.
+pub async fn recall_real_tables(config: &mut SubtaskConfig) -> Result<()> {
+    let mut conn = Connector::new(&config.target, Purpose::Check).connect().await?;
+    let tables = real_tables(&mut conn, config).await;
+    let _closed = conn.disconnect().await;
+
+    config.real_tables = tables?;
+    Ok(())
 }
 
 async fn json<T: DeserializeOwned>(
