@@ -259,7 +259,7 @@ async fn a_rename_loses_nothing_of_the_target() -> Result<()> {
     script(&pair.target, "CREATE TABLE mine LIKE numbers; INSERT INTO mine (id) VALUES (0)")
         .await?;
     execute(&pair, "LOAD tmp_t LIKE numbers; RENAME TABLE tmp_t TO mine", 2).await?;
-    until_reason(&run, "mine", "rows that the source lacks").await?;
+    until_reason(&run, "mine", "63600").await?;
     run.until("the task is not in sync", |view| !view.is_synced).await?;
 
     let records = Records::of(&pair)?;
@@ -282,5 +282,48 @@ async fn a_rename_loses_nothing_of_the_target() -> Result<()> {
     has_indexes(&pair).await?;
     records.validated(&pair.source).await?;
     records.expect(&[]).await?;
+    run.drain().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rename_loses_no_exclusion() -> Result<()> {
+    let mut pair = prepare(Version::MARIADB_10_11, Version::MARIADB_10_11).await?;
+    let loads = "LOAD tmp_cards LIKE numbers; LOAD tmp_keys LIKE numbers; LOAD tmp_t LIKE a";
+    execute(&pair, loads, 1).await?;
+    let run = pair.begin().await?;
+    pair.settle(&run).await?;
+
+    // Neither the refill in the same statement nor a second RENAME brings the rows.
+    let renames = "RENAME TABLE a TO tmp_old, tmp_t TO a, tmp_cards TO cards; \
+                   RENAME TABLE tmp_keys TO secret; RENAME TABLE secret TO secret_2; \
+                   INSERT INTO b (id) VALUES (-1)";
+    script(&pair.source, renames).await?;
+    until_number(&pair.target, "SELECT COUNT(*) FROM app.b WHERE id = -1", 1).await?;
+    until_reason(&run, "cards", "`app`.`tmp_cards`, which the task excludes").await?;
+    until_reason(&run, "secret", "63600").await?;
+    let before = ["a", "b", "c", "d", "numbers", "p"];
+    ensure!(contents::tables(&pair.target, "app").await? == before);
+
+    run.abort().await;
+    let exclude = |pair: &mut Pair, name: &str| {
+        let entry = format!("ignore-tables: [{{db-name: app, tbl-name: {name}}}, ");
+        pair.sections = pair.sections.replace("ignore-tables: [", &entry);
+    };
+    exclude(&mut pair, "secret");
+    let run = pair.begin().await?;
+    until_reason(&run, "secret_2", "63600").await?;
+    ensure!(contents::tables(&pair.target, "app").await? == before);
+
+    run.drain().await?;
+    exclude(&mut pair, "secret_2");
+    let run = pair.begin().await?;
+    command(&run, "cards", TableAction::Copy).await?;
+    pair.settle(&run).await?;
+
+    let tables = contents::tables(&pair.target, "app").await?;
+    ensure!(tables == ["a", "b", "c", "cards", "d", "numbers", "p"], "{tables:?}");
+    for table in ["a", "cards"] {
+        contents::same_rows((&pair.source, "app"), (&pair.target, "app"), table).await?;
+    }
     run.drain().await
 }

@@ -1,8 +1,9 @@
 //! Block-allow-lists, event filters, routes and merged shards.
 
 use anyhow::{Result, ensure};
+use dm_tests::{Version, contents};
 
-use crate::sync::{fixture::Pair, on_pairs};
+use crate::sync::{fixture::Pair, on_pairs, table_copy::script};
 
 async fn rows_go_where_the_rules_say(mut pair: Pair) -> Result<()> {
     pair.instance =
@@ -95,3 +96,87 @@ on_pairs!(rows_go_where_the_rules_say:
     mysql_to_mysql = (MySql, MySql, true),
     mysql_to_mariadb_by_position = (MySql, MariaDb, false),
 );
+
+async fn drops_remove_only_the_tables_of_the_task(mut pair: Pair) -> Result<()> {
+    pair.mode = "all";
+    pair.instance = "route-rules: [r]".to_owned();
+    pair.sections = "routes: {r: {schema-pattern: app, target-schema: warehouse}}".to_owned();
+    let tables = "CREATE TABLE p (id INT PRIMARY KEY); INSERT INTO p VALUES (1); \
+                  CREATE TABLE c (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES p (id))";
+    pair.on_source(&["CREATE DATABASE app COLLATE utf8mb4_bin", "CREATE DATABASE plain"]).await?;
+    pair.on_source(&["CREATE DATABASE viewed", "CREATE TABLE plain.t (id INT)"]).await?;
+    script(&pair.source, &format!("{tables}; CREATE TABLE old LIKE p")).await?;
+
+    let run = pair.begin().await?;
+    pair.settle(&run).await?;
+    run.drain().await?;
+    pair.on_target(&[
+        "CREATE TABLE warehouse.reports (id INT PRIMARY KEY)",
+        "INSERT INTO warehouse.reports VALUES (7)",
+        "CREATE VIEW viewed.v AS SELECT 1",
+    ])
+    .await?;
+
+    // A restore, whose CREATE DATABASE is that of mysqldump.
+    pair.on_source(&[
+        "DROP TABLE IF EXISTS app.reports",
+        "DROP DATABASE plain",
+        "DROP DATABASE viewed",
+        "DROP DATABASE app",
+        "CREATE DATABASE /*!32312 IF NOT EXISTS*/ app /*!40100 COLLATE utf8mb4_general_ci */",
+    ])
+    .await?;
+    script(&pair.source, &tables.replace("(1)", "(2)")).await?;
+
+    let run = pair.begin().await?;
+    pair.settle(&run).await?;
+    ensure!(contents::tables(&pair.target, "warehouse").await? == ["c", "p", "reports"]);
+    ensure!(pair.number_on_target("SELECT SUM(id) FROM warehouse.p").await? == 2);
+    ensure!(pair.number_on_target("SELECT * FROM viewed.v").await? == 1);
+    let defaults = "SELECT GROUP_CONCAT(default_collation_name) \
+                    FROM information_schema.schemata WHERE schema_name IN ('warehouse', 'plain')";
+    ensure!(pair.target.text(defaults).await? == "utf8mb4_general_ci");
+
+    // A new table of the source must not take the user's over.
+    let new = "DROP TABLE IF EXISTS reports; CREATE TABLE reports LIKE p; \
+               INSERT INTO reports VALUES (8)";
+    script(&pair.source, new).await?;
+    let failure = run.failure().await?;
+    ensure!(failure.report.code == 63601, "{failure:#?}");
+
+    pair.on_target(&["RENAME TABLE warehouse.reports TO warehouse.mine"]).await?;
+    let run = pair.begin().await?;
+    pair.settle(&run).await?;
+    let ids = "SELECT mine.id * 10 + reports.id FROM warehouse.mine, warehouse.reports";
+    ensure!(pair.number_on_target(ids).await? == 78);
+    run.drain().await
+}
+
+on_pairs!(drops_remove_only_the_tables_of_the_task:
+    mariadb_to_mariadb = (MariaDb, MariaDb, true),
+    mysql_to_mysql = (MySql, MySql, true),
+);
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs TiDB"]
+async fn drops_remove_only_the_tables_of_the_task_in_tidb() -> Result<()> {
+    let pair = Pair::start(Version::MYSQL_8_4, Version::TIDB, true).await?;
+    drops_remove_only_the_tables_of_the_task(pair).await
+}
+
+/// The source no longer shows `unwritten` when the second worker begins.
+async fn an_incremental_task_remembers_its_tables(pair: Pair) -> Result<()> {
+    let tables = ["CREATE DATABASE app", "CREATE TABLE app.unwritten (id INT)"];
+    pair.on_source(&tables).await?;
+    pair.on_target(&tables).await?;
+    pair.on_target(&["CREATE TABLE app.reports (id INT)"]).await?;
+    pair.begin().await?.drain().await?;
+
+    pair.on_source(&["DROP TABLE IF EXISTS app.reports", "DROP DATABASE app"]).await?;
+    let run = pair.begin().await?;
+    pair.settle(&run).await?;
+    ensure!(contents::tables(&pair.target, "app").await? == ["reports"]);
+    run.drain().await
+}
+
+on_pairs!(an_incremental_task_remembers_its_tables: mariadb_to_mariadb = (MariaDb, MariaDb, true));

@@ -19,12 +19,16 @@ pub struct Merges {
     /// Target tables that were merged when the stream started.
     pub targets: BTreeSet<TableName>,
     /// Replicated tables that the source had when the subtask started, and that had no stored table
-    /// definition. Spelled as in the binlog.
+    /// definition. Spelled as in the binlog. Without `is_copied`, a table stays here until
+    /// replication has read about it, even if the source has dropped it since.
     pub unseen: Vec<TableName>,
     /// The stored definitions name every replicated table
     /// ([`table_list`](crate::tables::table_list)). So a table of `unseen` that they do not name
     /// did not exist at the starting position; its CREATE TABLE comes later in the binlog.
     pub is_listed: bool,
+    /// The task began with a full copy of the source, so the stored definitions name every table
+    /// that it has had. `unseen` tables are then created later, as with `is_listed`.
+    pub is_copied: bool,
     /// The target tables that the task's other sources can be routed to.
     pub others: OtherSources,
     /// The task has a `shard-mode`. Without one, a DDL on a shard stops the run.
@@ -36,6 +40,12 @@ pub struct Merges {
 }
 
 impl Merges {
+    /// Whether a table that neither the stored definitions nor the binlog have shown is certainly
+    /// not the task's.
+    pub(crate) fn knows_all_tables(&self) -> bool {
+        self.is_listed || self.is_copied
+    }
+
     /// Whether `target` was merged when the stream started. If so, it may still hold rows of a
     /// shard that was dropped since, which a cascade must not change.
     pub(crate) fn was_merged_at_start(&self, target: &TableName) -> bool {

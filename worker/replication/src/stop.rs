@@ -27,6 +27,9 @@ pub(crate) const INCOMPLETE_CASCADE: u32 = 60039;
 pub(crate) const UNLOGGED_SHARD: u32 = 63242;
 /// The coordinator copies the tables of the statement, so no other error may have this code.
 pub(crate) const REFILLED: u32 = 63520;
+/// The coordinator suspends the table, and never copies it by itself, so no other error may have
+/// this code.
+pub(crate) const WITHHELD: u32 = 63600;
 const SKIP: &str =
     "use `binlog skip` or `binlog replace` for this statement, or filter it in the task";
 
@@ -168,6 +171,8 @@ pub enum Error {
     HalfFiltered { table: TableName, filtered: TableName },
     #[error("the statement gives the name {table} to another table, which needs a copy")]
     Refilled { table: TableName },
+    #[error("{table} has the rows of {excluded}, which the task excludes, so it is not copied")]
+    Withheld { table: TableName, excluded: TableName },
     #[error(
         "table {table} belongs to an online schema change tool, so the target does not have it"
     )]
@@ -408,6 +413,15 @@ impl Coded for Error {
                 Upstream,
                 Level::High,
                 "run `table copy` for the table, which replaces its rows in the target",
+            ),
+            Self::Withheld { .. } => Code::new(
+                WITHHELD,
+                SyncUnit,
+                Upstream,
+                Level::High,
+                "to migrate the table, run `table copy` for it; to exclude it, repeat `migrate` \
+                 with the new name in `--exclude`, or add it to `ignore-tables` and run \
+                 `config task update`",
             ),
             Self::OnlineDdl { .. } => Code::new(
                 60020,

@@ -12,7 +12,7 @@ use dm_model::{BinlogPosition, Location, TableName, UnixMillis, error::Report};
 use dm_schema::is_schema;
 use serde::{Deserialize, Serialize};
 
-use crate::source::ddl_session::DdlSession;
+use crate::{source::ddl_session::DdlSession, stop::WITHHELD};
 
 /// A *detached* table: one that the main stream does not apply, because it is suspended, being
 /// copied, or applied by a catch-up stream.
@@ -234,6 +234,12 @@ impl TableStream {
     /// its target table unless other tables share that.
     pub fn is_to_recreate(&self) -> bool {
         self.is_to_copy() && self.reason.auto_copy.is_some()
+    }
+
+    /// Whether the table has got the rows of an excluded one, and waits until an operator copies or
+    /// excludes it.
+    pub fn is_withheld(&self) -> bool {
+        matches!(&self.reason.state, TableState::Refused(report) if report.code == WITHHELD)
     }
 
     pub fn is_to_repair(&self) -> bool {

@@ -426,8 +426,8 @@ impl ApplierTask {
         let n_later_pieces = command.n_pieces.saturating_sub(command.piece + 1);
         let continuation = Continuation::of(found, &command.sql, n_later_pieces);
         let planner = command.index_planner.clone().map(planner);
-        let mut run =
-            Box::new(PieceRun::new(&piece, continuation.intent, shared.intents.values(), planner));
+        let run = PieceRun::new(&piece, continuation.intent, shared.intents.values(), planner);
+        let mut run = Box::new(run.guarded_by(command.guard.clone()));
         if continuation.gives_up_later_pieces && !run.is_revised() {
             self.give_up_later_pieces(&piece, &update).await?;
         }

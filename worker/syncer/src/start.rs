@@ -156,7 +156,7 @@ impl EngineStart {
     /// writes nothing.
     async fn load(ownership: &Ownership) -> Result<(Self, TaskFacts), EarlyEnd> {
         let Ownership { target, takeover, config, context, .. } = ownership;
-        let SourceTables { replicated, merges, targets, children, source_zone, views } =
+        let SourceTables { replicated, mut merges, targets, children, source_zone, views } =
             SourceTables::read_at_start(ownership).await?;
 
         let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
@@ -172,6 +172,19 @@ impl EngineStart {
         let last_command =
             task_fact::last_table_command(&mut conn, target, context.assignment.created).await?;
         let selection = selection::load(&mut conn, target).await?;
+
+        // `--start-time` discards what is known about the tables of the former position.
+        let start_time = context.assignment.start_time_note();
+        merges.is_copied = config.mode.has_load()
+            && !config.mode.reads_dump()
+            && start_time.is_none()
+            && facts.start_time.is_none()
+            && task_fact::copy_rules(&mut conn, target).await?.is_some();
+        if !merges.is_copied && (start_time.is_none() || start_time == facts.start_time) {
+            let mut unseen = task_fact::unseen_tables(&mut conn, target).await?;
+            merges.unseen.extend(unseen.remove(config.id.source.as_str()).into_iter().flatten());
+        }
+
         let triggers = triggers::find(&mut conn, &targets, &takeover.facts).await;
         let _closed = conn.disconnect().await;
 
@@ -300,15 +313,19 @@ impl EngineStart {
         let newest = table_list::newest(spelling, &self.table_defs);
         let is_unseen =
             |table: &TableName| newest.get(table).is_none_or(|row| row.table_def.is_none());
-        self.merges.unseen = self
-            .replicated
-            .iter()
-            .map(|table| spelling.of_table(table))
-            .filter(is_unseen)
-            .collect();
+        let now = self.replicated.iter().map(|table| spelling.of_table(table)).filter(is_unseen);
+
+        // The source may have dropped a table of the last start. It is the task's until replication
+        // reads that DROP.
+        let earlier = std::mem::take(&mut self.merges.unseen);
+        let unread = earlier.iter().filter(|table| {
+            !newest.contains_key(table) && ownership.rules.block_allow.allows_table(table)
+        });
+        let unseen: std::collections::BTreeSet<TableName> = now.chain(unread.cloned()).collect();
+        self.merges.unseen = unseen.into_iter().collect();
 
         let has_other_sources = !ownership.others.rules().is_empty();
-        if has_other_sources {
+        if has_other_sources || (!self.merges.is_copied && self.merges.unseen != earlier) {
             self.store_fact(ownership, Fact::UnseenTables(self.merges.unseen.clone())).await?;
         }
 

@@ -99,6 +99,16 @@ const VIEW_HAS_NAME: Code = Code::new(
     "Remove the view from the target with DROP VIEW, then resume the task.",
 );
 
+const FOREIGN_TABLE: Code = Code::new(
+    63601,
+    Class::SyncUnit,
+    Scope::Downstream,
+    Level::High,
+    "Rename or empty the target's table, or exclude the source's table, then resume the task. \
+     `binlog skip` keeps the rows and makes the table the task's: the source's TRUNCATE or DROP \
+     then removes them.",
+);
+
 /// Functions of this crate return it inside a [`dm_mysql::Error`];
 /// [`dm_mysql::Error::downcast_ref`] finds it.
 #[derive(Debug, thiserror::Error)]
@@ -122,6 +132,8 @@ pub enum StoreError {
     UnknownTimeZone { names: String },
     #[error("the target has the view {view}, and a table of the source needs that name")]
     ViewHasName { view: TableName },
+    #[error("the target's table {table} has rows, and a new table of the source needs that name")]
+    ForeignTable { table: TableName },
     #[error(
         "task {task} is owned by a live dm-worker at {host}, which reports to other masters of \
          this cluster"
@@ -144,6 +156,7 @@ impl StoreError {
             | Self::NewerMeta { .. }
             | Self::EditedRow { .. }
             | Self::UnknownTimeZone { .. }
+            | Self::ForeignTable { .. }
             | Self::ViewHasName { .. } => Retry::Never,
             Self::LiveOwner { .. } => Retry::Backoff,
             Self::Takeover(stop) => match stop {
@@ -167,6 +180,7 @@ impl Coded for StoreError {
             Self::EditedRow { .. } => EDITED_ROW,
             Self::UnknownTimeZone { .. } => UNKNOWN_TIME_ZONE,
             Self::ViewHasName { .. } => VIEW_HAS_NAME,
+            Self::ForeignTable { .. } => FOREIGN_TABLE,
             Self::LiveOwner { .. } => LIVE_OWNER,
             Self::Takeover(stop) => match stop {
                 TakeoverError::ForeignCluster { .. } => FOREIGN_CLUSTER,

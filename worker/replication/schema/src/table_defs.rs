@@ -13,7 +13,7 @@ use std::{
 };
 
 use dm_ddl::{
-    Piece,
+    Piece, StatementKind,
     table::{SchemaDefaults, Table},
     tracker::Tracker,
 };
@@ -194,6 +194,8 @@ pub struct TableDefs {
     with_rows_left: BTreeSet<TableName>,
     /// Those of them that were renamed to an excluded name.
     renamed_to_excluded: BTreeMap<TableName, RenamedToExcluded>,
+    /// The tables and databases that the task has had, and that are gone from both servers.
+    gone: BTreeSet<TableName>,
     /// The working tables of online schema change tools, such as gh-ost's `_t_gho`.
     tool_tables: BTreeMap<TableName, ToolTable>,
     answers: BTreeMap<TableName, Arc<SourceTableDef>>,
@@ -258,6 +260,21 @@ impl Trial<'_> {
         self.table_defs.with_rows_left.contains(table)
     }
 
+    /// The tables for which [`has_left_rows`](Self::has_left_rows) holds.
+    pub fn with_rows_left(&self) -> impl Iterator<Item = &TableName> {
+        self.table_defs.with_rows_left()
+    }
+
+    /// Whether the target keeps the table for the swap of an online schema change.
+    pub fn is_kept_for_swap(&self, table: &TableName) -> bool {
+        self.table_defs.tool_tables.values().any(|known| known.keeps() == Some(table))
+    }
+
+    /// See [`TableDefs::is_schema_dropped`].
+    pub fn is_schema_dropped(&self, schema: &str) -> bool {
+        self.table_defs.is_schema_dropped(schema)
+    }
+
     /// The tables that were [`RenamedToExcluded`] before the statement.
     pub fn renamed_to_excluded(&self) -> impl Iterator<Item = &TableName> {
         self.table_defs.renamed_to_excluded.keys()
@@ -313,6 +330,7 @@ impl TableDefs {
             without_table_def: BTreeMap::new(),
             with_rows_left: BTreeSet::new(),
             renamed_to_excluded: BTreeMap::new(),
+            gone: BTreeSet::new(),
             tool_tables: BTreeMap::new(),
             answers: BTreeMap::new(),
             asked: BTreeSet::new(),
@@ -397,10 +415,7 @@ impl TableDefs {
         }
 
         let new_defaults = defaults(&self.tracker);
-        let of_schema = if new_defaults == old_defaults { None } else { piece.database() };
-        let of_schema = of_schema.map(|schema| {
-            StoredTableDef::new(TableName::new(schema, ""), transaction, new_defaults.map(Arc::new))
-        });
+        let of_schema = self.follow_schema(piece, old_defaults, new_defaults, transaction);
 
         if runs == Runs::Overridden {
             self.leave_out(&piece.added_columns(), &changed);
@@ -433,8 +448,42 @@ impl TableDefs {
         changed.into_iter().map(stored).chain(of_schema).collect()
     }
 
+    /// The entry of the piece's database, if the piece changes its defaults or its existence.
+    fn follow_schema(
+        &mut self,
+        piece: &Piece,
+        old_defaults: Option<Table>,
+        new_defaults: Option<Table>,
+        transaction: SequenceNumber,
+    ) -> Option<StoredTableDef> {
+        let name = TableName::new(piece.database()?, "");
+        let (existence, is_changed) = if piece.kind() == StatementKind::DropDatabase {
+            (Existence::Gone, self.gone.insert(name.clone()))
+        } else {
+            (Existence::Exists, self.gone.remove(&name))
+        };
+
+        (is_changed || new_defaults != old_defaults).then(|| StoredTableDef {
+            existence,
+            ..StoredTableDef::new(name, transaction, new_defaults.map(Arc::new))
+        })
+    }
+
     pub fn with_rows_left(&self) -> impl Iterator<Item = &TableName> {
         self.with_rows_left.iter()
+    }
+
+    /// Whether the last DDL of the database was its DROP DATABASE.
+    pub fn is_schema_dropped(&self, schema: &str) -> bool {
+        self.gone.contains(&TableName::new(schema, ""))
+    }
+
+    /// Whether the task has replicated a table of this name. An entry without a definition is no
+    /// proof, because it may come from a list of the source's tables at a later position.
+    pub fn has_had(&self, table: &TableName) -> bool {
+        self.table(table).is_some()
+            || self.with_rows_left.contains(table)
+            || self.gone.contains(table)
     }
 
     /// Updates the lists of tables without a definition from `entry`. `is_over`: the source no
@@ -445,6 +494,12 @@ impl TableDefs {
             self.with_rows_left.insert(entry.table.clone());
         } else {
             self.with_rows_left.remove(&entry.table);
+        }
+
+        if entry.existence == Existence::Gone {
+            self.gone.insert(entry.table.clone());
+        } else {
+            self.gone.remove(&entry.table);
         }
 
         match &entry.renamed_to_excluded {

@@ -10,7 +10,7 @@ mod sizing;
 use std::borrow::Cow;
 
 use dm_ddl::ZoneUse;
-use dm_fence::{DdlEffect, Progress, SequenceNumber};
+use dm_fence::{DdlEffect, Progress, SequenceNumber, ddl::guard::Guard};
 use dm_model::{BinlogPosition, TableName, UnixMillis, gtid::Gtid};
 use dm_row::{
     change::{RowChange, transient},
@@ -201,6 +201,8 @@ pub struct DdlCommand {
     pub converts_charset: bool,
     /// Adapts the statement to the target's indexes if the target rejects it.
     pub index_planner: Option<dm_translate::IndexPlanner>,
+    /// Keeps the statement away from what the task never had.
+    pub guard: Option<Guard>,
     /// Warnings from translating the DDL; only its first piece carries them.
     pub warnings: Vec<String>,
     /// The progress in the transaction that marks the piece as done. Its `transactions` is empty

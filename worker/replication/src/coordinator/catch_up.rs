@@ -276,6 +276,14 @@ impl CatchUpPlanner<'_> {
                 .iter()
                 .find(|partner| self.coordinator.stream_of(partner) == Some(StreamId::MAIN))?;
 
+            // The DDL is planned anew without a partner that was excluded meanwhile. A copy could
+            // bring the rows of that partner under another name.
+            if self.coordinator.copy_planner().has_left_task(partner) {
+                let mut row = row.clone().with_state(TableState::Ready);
+                row.reason.partners.retain(|other| other != partner);
+                return Some(row);
+            }
+
             let why = format!(
                 "its next DDL needs {partner} as it was then, but that table was copied later"
             );

@@ -17,7 +17,7 @@ use dm_model::{ExponentialBackoff, TableName, UnixMillis, error::Report};
 
 use super::Coordinator;
 use crate::{
-    stop::{INCOMPLETE_CASCADE, REFILLED, RunError, UNLOGGED_SHARD},
+    stop::{INCOMPLETE_CASCADE, REFILLED, RunError, UNLOGGED_SHARD, WITHHELD},
     table_stream::{AutoCopy, TableState},
     tables::catalog::may_join,
 };
@@ -63,6 +63,9 @@ pub enum Reaction {
     RestartCopy(Vec<TableName>),
     /// These tables were created without the binlog, and become candidates.
     Nominate(Vec<TableName>),
+    /// These tables have the rows of excluded ones. They leave the stream with its error, whatever
+    /// `on-refused-ddl` says.
+    Withhold(Vec<TableName>),
     /// The subtask stops with the stream's error.
     Fail,
 }
@@ -179,6 +182,10 @@ impl Coordinator {
 
         if report.code == UNLOGGED_SHARD && tables.iter().all(|it| self.is_unlogged(it)) {
             return Reaction::Nominate(tables);
+        }
+
+        if report.code == WITHHELD {
+            return Reaction::Withhold(tables);
         }
 
         if RESOLVED_BY_COPY.contains(&report.code) {

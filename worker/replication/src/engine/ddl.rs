@@ -29,6 +29,7 @@ mod online_ddl;
 mod parse;
 mod plan;
 mod staged_parents;
+mod withheld;
 
 use std::collections::VecDeque;
 
@@ -121,6 +122,7 @@ impl DdlPipeline<'_> {
         }
 
         let (mut named, candidates) = self.candidate_filter().reduce(&mut event);
+        withheld::check(&self.existence_lookup(), &event)?;
         for child in staged_parents::children(&self.existence_lookup(), &event) {
             if let Err(at) = named.tables.binary_search(&child) {
                 named.tables.insert(at, child);

@@ -5,7 +5,7 @@
 //! committer orders transactions by them, much as metadata locks do.
 
 use dm_ddl::{StatementKind, ZoneUse};
-use dm_fence::{DdlEffect, SequenceNumber};
+use dm_fence::{DdlEffect, SequenceNumber, ddl::guard::Guard};
 use dm_model::{BinlogPosition, TableName, UnixMillis, gtid::Gtid};
 use dm_schema::StoredTableDef;
 
@@ -127,4 +127,6 @@ pub(super) struct Part {
     pub(super) converts_charset: bool,
     /// Adapts the statement to the target's indexes if the target rejects it.
     pub(super) index_planner: Option<dm_translate::IndexPlanner>,
+    /// Keeps the statement away from what the task never had.
+    pub(super) guard: Option<Guard>,
 }

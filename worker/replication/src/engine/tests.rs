@@ -189,8 +189,12 @@ impl Script {
                 let changed: Vec<String> =
                     ddl.table_defs.iter().map(|entry| entry.table.to_string()).collect();
 
+                // Nearly every CREATE TABLE has a guard, so it is shown only on request.
+                let guard = ddl.guard.as_ref().filter(|_| ddl.origin_sql.contains("/* guard */"));
+                let guard = guard.map(|guard| format!(" {guard:?}")).unwrap_or_default();
+
                 format!(
-                    "applier {} ddl {}.{} `{}` done [{}] definitions [{}]",
+                    "applier {} ddl {}.{} `{}` done [{}] definitions [{}]{guard}",
                     ddl.applier,
                     ddl.transaction,
                     ddl.piece,

@@ -404,7 +404,7 @@ pub fn is_replicated(config: &Config, source: &TableName) -> bool {
         && config
             .online_ddl
             .as_ref()
-            .is_none_or(|patterns| patterns.kind(&source.table) == TableKind::Real)
+            .is_none_or(|patterns| patterns.kind_of(source) == TableKind::Real)
 }
 
 /// The name by which the target's foreign keys refer to a source table. One that is not replicated

@@ -266,7 +266,8 @@ impl SuspendedTables<'_> {
                 (DetachedState::Suspended, reason, command("resume"))
             }
             TableState::Refused(report) => {
-                (DetachedState::Suspended, report.to_string(), command("resume"))
+                let verb = if row.is_withheld() { "copy" } else { "resume" };
+                (DetachedState::Suspended, report.to_string(), command(verb))
             }
             TableState::Copy { .. } => self.explain_copy(&row.table, command("copy")),
         }

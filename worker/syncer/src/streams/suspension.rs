@@ -165,6 +165,23 @@ impl Streams {
                 self.close_stream(stream).await?;
                 return Box::pin(joining::nominate_unlogged(self, tables)).await;
             }
+            // A task that only copies cannot finish with a suspended table, so it pauses.
+            Reaction::Withhold(_) if !config.mode.has_sync() => return Err(failure.into()),
+            Reaction::Withhold(tables) => {
+                warn!(
+                    tables = log_field::list(&tables),
+                    error = %failure.report,
+                    "tables are suspended"
+                );
+                Box::pin(self.begin_control()).await?;
+                self.close_stream(stream).await?;
+
+                let withhold = |row: &mut TableStream| {
+                    row.reason.state = TableState::Refused(Box::new(failure.report.clone()));
+                    row.reason.rows = TargetRows::None;
+                };
+                return self.suspend(&tables, Vec::new(), withhold).await;
+            }
             Reaction::Fail => return Err(failure.into()),
         };
 

@@ -50,6 +50,14 @@ pub(super) async fn check(
     let successor = match &absence {
         None => None,
         Some(Absence::RenamedToExcluded) => return Ok(absence),
+        // The task has never written to this target table, so its rows are the user's.
+        Some(Absence::Dropped)
+            if job.order.new_names.contains(&due.row.table)
+                && due.row.reason.rows != TargetRows::Partial
+                && !found.is_target_empty =>
+        {
+            None
+        }
         // Replication would have executed the DROP too, whatever the target table has.
         Some(Absence::Dropped) => {
             due.row.reason.auto_copy = Some(AutoCopy { recreates: true, ..mark });

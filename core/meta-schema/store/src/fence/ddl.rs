@@ -17,6 +17,7 @@
 //! the server's responses to such appliers. A *step* is a piece that is DML (see [`as_row_step`]).
 
 pub mod activity;
+mod guarded;
 mod packet;
 pub mod piece_run;
 mod watch;

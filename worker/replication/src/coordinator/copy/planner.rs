@@ -106,6 +106,7 @@ impl<'a> CopyPlanner<'a> {
             let is_left = |row: &&TableStream| {
                 (row.is_detached()
                     && !row.is_to_copy()
+                    && !row.is_withheld()
                     && self.coordinator.target_of(&row.table).is_some())
                     && is_reached_by_schema(&self.coordinator.config, &schema.schema, &row.table)
             };
@@ -120,13 +121,19 @@ impl<'a> CopyPlanner<'a> {
         }
 
         let fk_group = running.is_none().then(|| self.due_fk_group(now))??;
-        let fk_group = self.only_added(&fk_group).unwrap_or(fk_group);
+        let mut fk_group = self.only_added(&fk_group).unwrap_or(fk_group);
 
         // A table without a target is no longer replicated.
         if let Some(table) =
             fk_group.iter().find(|table| self.coordinator.target_of(table).is_none())
         {
             return Some(CopyStep::GiveUp(table.clone()));
+        }
+
+        // Only an operator marks a withheld table. Until then `copy_order` refuses its group.
+        if self.withheld_in(&fk_group).is_some() {
+            fk_group.retain(|it| self.coordinator.row(it).is_some_and(TableStream::is_to_copy));
+            return Some(CopyStep::Start(fk_group));
         }
 
         let is_repair = |table: &&TableName| {
@@ -162,6 +169,10 @@ impl<'a> CopyPlanner<'a> {
         }
 
         (!others.is_empty()).then_some(CopyStep::Mark(others))
+    }
+
+    fn withheld_in<'t>(&self, tables: &'t [TableName]) -> Option<&'t TableName> {
+        tables.iter().find(|it| self.coordinator.row(it).is_some_and(TableStream::is_withheld))
     }
 
     /// The group's added tables, if the others can keep their rows. An added table is empty until
@@ -400,10 +411,17 @@ impl<'a> CopyPlanner<'a> {
 
         let known = known.cloned().collect();
         let waiting = self.waiting_beside(fk_group);
-        let whole_group = fk_group.first().into_iter().flat_map(|table| self.copy_fk_group(table));
+        let whole_group: Vec<TableName> =
+            fk_group.first().into_iter().flat_map(|table| self.copy_fk_group(table)).collect();
+        if let Some(table) = self.withheld_in(&whole_group) {
+            let why = format!("it waits until {table} is copied or excluded");
+            return Err(Error::NotNow(why).into());
+        }
+
         // The tables that are not copied now and keep their rows: the rest of the group, and
         // candidates.
         let complete = whole_group
+            .into_iter()
             .chain(self.coordinator.candidates().cloned())
             .filter(|table| !fk_group.contains(table))
             .collect();
@@ -472,7 +490,7 @@ impl<'a> CopyPlanner<'a> {
             core.table_defs.iter().filter(|(_, it)| it.existence != Existence::Gone);
 
         // The first steps of a refused ALTER may have renamed the target table.
-        core.config.merges.is_listed
+        core.config.merges.knows_all_tables()
             && mark.is_some_and(|mark| !mark.recreates)
             && core.table_defs.get(table).is_none_or(|it| it.existence == Existence::Gone)
             && !with_rows.any(|(name, _)| core.target_of(name) == target)
@@ -522,7 +540,7 @@ impl<'a> CopyPlanner<'a> {
 
     /// Whether the block-allow list now excludes the name. A tool table stays as long as its schema
     /// is allowed.
-    fn has_left_task(&self, name: &TableName) -> bool {
+    pub(crate) fn has_left_task(&self, name: &TableName) -> bool {
         let rules = &self.coordinator.config.block_allow;
         let follows_schema = is_schema(name) || self.is_tool_table(name);
         let is_allowed = !is_schema(name) && rules.allows_table(name);
@@ -534,7 +552,7 @@ impl<'a> CopyPlanner<'a> {
             .config
             .online_ddl
             .as_ref()
-            .is_some_and(|it| it.kind(&table.table) != dm_rules::online_ddl::TableKind::Real)
+            .is_some_and(|it| it.kind_of(table) != dm_rules::online_ddl::TableKind::Real)
     }
 
     /// Why the table's copy is waiting: it failed, or the shard-DDL lock has not accepted the

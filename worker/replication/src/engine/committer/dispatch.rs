@@ -159,6 +159,7 @@ impl Committer {
                 has_fallback: part.n_fallbacks > 0,
                 converts_charset: part.converts_charset,
                 index_planner: part.index_planner.clone(),
+                guard: part.guard.clone(),
                 warnings,
                 done,
                 table_defs,

@@ -124,7 +124,7 @@ impl DdlPipeline<'_> {
     fn is_online_swap(&self, table: &TableName, pieces: &[&Piece]) -> bool {
         let (Some(patterns), [out, back]) = (&self.config.online_ddl, pieces) else { return false };
         let is = |name: Option<TableName>, kind| {
-            name.is_some_and(|name| patterns.kind(&name.table) == kind)
+            name.is_some_and(|name| patterns.kind_of(&name) == kind)
         };
 
         is(out.renamed_to(), TableKind::Trash)

@@ -35,7 +35,7 @@ use crate::{
     apply::{batch::Metadata, ddl_scope::DdlSubject, graph::Access},
     engine::{
         Command, Config, Counters, Error, EventSpan, RunError,
-        read::{Ddl, Part, Work},
+        read::{Ddl, Work},
         state::{Cursor, DetachedTables, ForeignKeys, Schemas, UnfinishedTables},
     },
     table_stream::{ShardDdl, TableState, TableStream, schema_name},
@@ -436,7 +436,7 @@ impl DdlExecutor<'_> {
             }
 
             changed.iter().for_each(|entry| self.schemas.catalog.source_changed(&entry.table));
-            self.note_rows_left(&mut changed, &plan.parts, runs);
+            self.note_rows_left(&mut changed, plan, runs);
 
             let rules = &self.config.block_allow;
             let replicated = changed.into_iter().filter(|StoredTableDef { table, .. }| {
@@ -454,13 +454,17 @@ impl DdlExecutor<'_> {
     }
 
     /// Marks dropped or renamed source tables as `RowsLeft` if their target table stays, as after
-    /// DROP TABLE of one shard. If `parts` do drop a target table, the source tables that left rows
+    /// DROP TABLE of one shard. If the plan drops a target table, the source tables that left rows
     /// in it earlier become `Gone`.
-    fn note_rows_left(&mut self, changed: &mut Vec<StoredTableDef>, parts: &[Part], runs: Runs) {
+    fn note_rows_left(&mut self, changed: &mut Vec<StoredTableDef>, plan: &DdlPlan, runs: Runs) {
         let mut removed = BTreeMap::new();
         for entry in changed.iter_mut().filter(|entry| entry.existence == Existence::Gone) {
             let Some(target) = self.schemas.target_name(&entry.table) else { continue };
-            if !self.schemas.is_dropped(&entry.table, parts) {
+            if plan.spared.contains(&entry.table) {
+                continue;
+            }
+
+            if !self.schemas.is_dropped(&entry.table, &plan.parts) {
                 entry.existence = Existence::RowsLeft;
             } else if runs == Runs::AsInSource {
                 removed.insert(target, entry.from_sequence_number);

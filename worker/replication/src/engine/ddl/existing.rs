@@ -24,7 +24,7 @@ use crate::{
         Config,
         state::{Cursor, DetachedTables, Schemas},
     },
-    table_stream::TableState,
+    table_stream::{TableState, TargetRows},
     tables::catalog::Routed,
 };
 
@@ -50,9 +50,16 @@ pub(super) struct Existing {
     by_target: BTreeMap<TableName, BTreeMap<TableName, Presence>>,
     /// Targets that stay merged, whichever tables are left.
     merged: BTreeSet<TableName>,
+    /// Detached source tables of which the target has never had a row.
+    uncopied: BTreeSet<TableName>,
 }
 
 impl Existing {
+    /// Whether a target table for this source table can only be somebody else's so far.
+    pub(super) fn is_uncopied(&self, table: &TableName) -> bool {
+        self.uncopied.contains(table)
+    }
+
     pub(super) fn stays_merged(&self, target: &TableName) -> bool {
         self.merged.contains(target)
     }
@@ -153,6 +160,7 @@ impl ExistenceLookup<'_> {
     pub(super) fn existing_around(&self, pieces: &[Piece]) -> Existing {
         let needs_all = |piece: &Piece| {
             matches!(piece.kind(), StatementKind::DropDatabase | StatementKind::AlterDatabase)
+                || piece.database().is_some_and(|it| self.schemas.table_defs.is_schema_dropped(it))
         };
         if pieces.iter().any(needs_all) {
             return self.of_all_targets();
@@ -238,6 +246,9 @@ impl ExistenceLookup<'_> {
         // resume from, it is stuck.
         for row in self.detached.elsewhere() {
             let Some(target) = target_of(&row.table) else { continue };
+            if row.reason.rows == TargetRows::None && !self.schemas.table_defs.has_had(&row.table) {
+                existing.uncopied.insert(row.table.clone());
+            }
             if !self.detached.is_behind_ddl(self.cursor, &row.table) {
                 continue;
             }

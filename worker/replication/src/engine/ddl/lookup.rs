@@ -226,7 +226,8 @@ impl DdlLookup<'_> {
     }
 
     /// Finds the tables of MariaDB's `ALTER TABLE IF EXISTS` or `RENAME TABLE IF EXISTS` that the
-    /// target lacks. MySQL and TiDB have no such syntax, so the planner omits their pieces. See
+    /// task or the target lacks. The planner omits their pieces: they could change a table of the
+    /// user, and MySQL and TiDB have no such syntax. See
     /// `tests/cases/differential/regressions/guarded_rename_into_mysql.sql`.
     fn learn_missing_tables(&mut self, pieces: &[Piece]) -> Result<(), Blocked> {
         let transaction = self.cursor.number();
@@ -244,7 +245,7 @@ impl DdlLookup<'_> {
             let may_be_missing = !self.is_known_to_exist(&table) && !new_names.contains(&table);
             if may_be_missing
                 && self.is_replicated(&table)
-                && self.table_in_target(&table)?.is_none()
+                && (self.is_not_the_tasks(&table) || self.table_in_target(&table)?.is_none())
             {
                 self.schemas.table_defs.found.missing_tables.push(table);
             }
@@ -661,6 +662,11 @@ impl DdlLookup<'_> {
             .translator
             .table_def(table, created)
             .is_none_or(|own| !have_same_columns(&own, &merged)))
+    }
+
+    /// Whether a target table of this name can only be somebody else's.
+    fn is_not_the_tasks(&self, table: &TableName) -> bool {
+        self.config.merges.knows_all_tables() && !self.schemas.may_exist(table)
     }
 
     fn is_known_to_exist(&self, table: &TableName) -> bool {

@@ -93,7 +93,7 @@ impl OnlineDdl {
             let is_real = |piece: &&Piece| {
                 let mut tables =
                     piece.tables().filter(|(role, _)| *role != TableRole::ForeignKeyParent);
-                tables.all(|(_, name)| patterns.kind(&name.table) == TableKind::Real)
+                tables.all(|(_, name)| patterns.kind_of(&name) == TableKind::Real)
             };
 
             let rewritten = Rewritten {
@@ -213,7 +213,7 @@ impl OnlineDdl {
             }
             // The task began after the ghost was created.
             None if self.config.block_allow.allows_schema(&table.schema)
-                && patterns.kind(&table.table) == TableKind::Ghost =>
+                && patterns.kind_of(table) == TableKind::Ghost =>
             {
                 ToolTable::Ghost(Ghost::default())
             }

@@ -306,8 +306,7 @@ pub(super) fn named_tables(config: &Config, event: &DdlEvent<'_>) -> DdlObjects 
 /// change in an allowed schema.
 pub(in crate::engine) fn is_followed(config: &Config, table: &TableName) -> bool {
     let rules = &config.block_allow;
-    let is_tool =
-        config.online_ddl.as_ref().is_some_and(|it| it.kind(&table.table) != TableKind::Real);
+    let is_tool = config.online_ddl.as_ref().is_some_and(|it| it.kind_of(table) != TableKind::Real);
     rules.allows_table(table) || (is_tool && rules.allows_schema(&table.schema))
 }
 
@@ -322,7 +321,7 @@ fn renames_table(config: &Config, piece: &Piece) -> bool {
         config
             .online_ddl
             .as_ref()
-            .is_some_and(|patterns| patterns.kind(&table.table) != TableKind::Real)
+            .is_some_and(|patterns| patterns.kind_of(table) != TableKind::Real)
     };
 
     !names.iter().any(is_tool) && names.iter().any(|table| is_replicated(config, table))

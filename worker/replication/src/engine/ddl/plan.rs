@@ -13,6 +13,7 @@
 
 mod departures;
 mod dropped_schema;
+mod guards;
 mod merged;
 mod missing_schemas;
 mod origins;
@@ -66,6 +67,8 @@ pub(super) struct DdlPlan {
     pub(super) renamed_to_excluded: BTreeMap<TableName, RenamedToExcluded>,
     /// With a `shard-mode`: the tables whose CREATE TABLE creates their target.
     pub(super) first_shards: Vec<TableName>,
+    /// The tables whose DROP is omitted because the task never had them.
+    pub(super) spared: Vec<TableName>,
 }
 
 /// A shard's routed statements, and its definition before and after them. `before` is `None` for a
@@ -249,7 +252,8 @@ impl DdlPlanner<'_> {
                 } else if refills::omits(self, &written_out, &named, plan)? {
                     Vec::new()
                 } else if let Some(kept) = self.kept(&written_out, sql)? {
-                    let parts = self.parts_of(&kept, &named, plan)?;
+                    let mut parts = self.parts_of(&kept, &named, plan)?;
+                    guards::apply(self, statement, &kept, &mut parts, plan)?;
                     if kept.renamed_to().is_some() && !parts.is_empty() {
                         renames.push(kept);
                     }
@@ -282,7 +286,9 @@ impl DdlPlanner<'_> {
                         .iter()
                         .any(|(name, _)| name.eq_ignore_ascii_case(schema))
             });
-            if piece.kind() == StatementKind::CreateDatabase && is_guarded && is_known {
+            let exists =
+                is_known && !piece.database().is_some_and(|it| self.is_schema_dropped(it, plan));
+            if piece.kind() == StatementKind::CreateDatabase && is_guarded && exists {
                 continue;
             }
 

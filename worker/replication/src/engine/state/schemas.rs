@@ -74,8 +74,10 @@ impl Schemas {
         schemas.route_known_tables();
 
         // `unseen` tables were in the source at startup, but have no stored definition. Without a
-        // complete stored table list (`is_listed`), assume that they exist at this position too.
-        if !config.merges.is_listed {
+        // complete stored table list, assume that they exist at this position too.
+        if !config.merges.is_listed
+            && !(config.merges.is_copied && config.merges.targets.is_empty())
+        {
             for table in &config.merges.unseen {
                 // A table without a route stops the run at its first change.
                 let _route = schemas.route(table);

@@ -359,7 +359,7 @@ fn every_name_in_a_ddl_is_spelled_as_where_its_rows_are_logged() {
             applier 0 ddl 4.0 `RENAME TABLE `shop`.`copy` TO `old`.`copy`, `shop`.`orders` TO `shop`.`orders2`` done [4] definitions [`old`.`copy` `shop`.`copy` `shop`.`orders` `shop`.`orders2`]
             read source `shop`.`orders3`
             applier 0 ddl 5.0 `ALTER TABLE `shop`.`orders2` ADD Note TEXT, RENAME TO `shop`.`orders3`, COMMENT 'A'` done [5] definitions [`shop`.`orders2` `shop`.`orders3`]
-            applier 0 ddl 6.0 `DROP DATABASE IF EXISTS `shop`` done [6] definitions [`shop`.`orders3`]
+            applier 0 ddl 6.0 `DROP DATABASE IF EXISTS `shop`` done [6] definitions [`shop`.`` `shop`.`orders3`]
             applier 0 idle low_watermark 6 at 724, 0 definitions
             report 6
             drained

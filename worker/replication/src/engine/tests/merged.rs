@@ -222,6 +222,43 @@ pub(super) fn executed(script: &Script) -> Vec<String> {
 }
 
 #[test]
+fn ddl_reaches_no_table_that_the_task_never_had() {
+    for (statements, expected) in [
+        ("DROP DATABASE s", r#"DROP OwnTables({"a", "b"})"#),
+        ("RENAME TABLE a TO c; DROP DATABASE s", r#"RENAME, DROP OwnTables({"b", "c"})"#),
+        ("DROP TABLE IF EXISTS later", ""),
+        ("DROP TABLE IF EXISTS a, reports", "DROP"),
+        ("DROP TABLE reports, a", "DROP"),
+        ("ALTER TABLE IF EXISTS reports DROP v", ""),
+        ("RENAME TABLE IF EXISTS reports TO c", ""),
+        ("CREATE OR REPLACE TABLE reports (id INT)", "CREATE NoRows"),
+        ("CREATE OR REPLACE TABLE a (id INT)", "DROP, CREATE"),
+        ("CREATE DATABASE d CHARSET latin1", "CREATE"),
+        (
+            "DROP DATABASE d; \
+             CREATE DATABASE /*!32312 IF NOT EXISTS*/ d /*!40100 CHARSET latin1*/; \
+             CREATE DATABASE IF NOT EXISTS d CHARSET ascii",
+            "DROP OwnTables({}), \
+             CREATE Defaults { alter: \"ALTER DATABASE `d` CHARSET latin1\" }, CREATE",
+        ),
+    ] {
+        let (mut config, start) = restarted(&[], &["s.a", "s.b"], &["s.later"]);
+        config.merges.is_copied = true;
+
+        let marked: Vec<_> = statements.split("; ").map(|it| format!("{it} /* guard */")).collect();
+        let script = read((config, start), &marked.iter().map(String::as_str).collect::<Vec<_>>());
+        let guards = script.log.lines().filter(|line| line.contains("` done"));
+        let guards = guards.filter_map(|line| Some(line.rsplit_once(']')?.1));
+        let found = executed(&script).into_iter().zip(guards).map(|(sql, guard)| {
+            let words = sql.split(' ').take(1).chain(guard.split_whitespace());
+            words.collect::<Vec<_>>().join(" ")
+        });
+
+        assert_eq!(found.collect::<Vec<_>>().join(", "), expected, "{statements}");
+    }
+}
+
+#[test]
 fn a_dropped_schema_takes_its_own_tables_and_no_others() {
     let routes = [route("a", "t", ("s", "t")), route("s", "out", ("o", "out"))];
     let check = |tables: &[&str], statements: &[&str], expected: &[&str]| {

@@ -50,6 +50,22 @@ fn every_way_to_refill_a_name_asks_for_a_copy() {
 }
 
 #[test]
+fn excluded_rows_are_withheld_from_a_name_that_was_never_replicated() {
+    for (statements, expected) in [
+        ("RENAME TABLE x.cards TO cards", "63600 cards"),
+        ("ALTER TABLE x.cards ADD n INT, RENAME TO s.cards", "63600 cards"),
+        ("RENAME TABLE a TO x.old, x.new TO a, x.cards TO cards", "63600 cards"),
+        ("RENAME TABLE x.cards TO c, c TO d", "63600 d"),
+        ("RENAME TABLE a TO x.old; RENAME TABLE x.old TO c", "63600 c"),
+        ("RENAME TABLE x.new TO c, a TO x.old, c TO a", "63520 a c"),
+        ("RENAME TABLE a TO c; RENAME TABLE x.new TO a", "63520 a"),
+        ("DROP TABLE r1; RENAME TABLE x.new TO r2", "63520 r2"),
+    ] {
+        assert_eq!(stop(task(), statements), expected, "{statements}");
+    }
+}
+
+#[test]
 fn a_table_renamed_to_an_excluded_name_stays_and_is_remembered() {
     let mut script = read(task(), &["RENAME TABLE a TO x.old, b TO c"]);
     assert_eq!(executed(&script), ["RENAME TABLE s.b TO s.c"]);

@@ -37,7 +37,7 @@ use crate::{
 
 /// No limit: a DDL may take days, and TCP detects a server that is gone.
 const FOR_EVER: Duration = Duration::from_secs(u32::MAX as u64);
-const SCHEMA_EXISTS: u16 = 1007;
+pub(super) const SCHEMA_EXISTS: u16 = 1007;
 
 /// The part of the packet that has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -2,19 +2,30 @@
 //!
 //! The revision is stored as an intent of the DDL, so it follows the DDL to other streams and is
 //! removed with it. Meanwhile the piece's own intent is `open`.
+//!
+//! A piece with a [`Guard`] may run as other statements, which use its own intent in turn.
 
-use dm_fence::ddl::revision::{Revision, RevisionStep};
-use dm_fence::{DdlRun, FenceUpdate, Intent, IntentState, Observed};
-use dm_model::error::Report;
+use dm_fence::ddl::{
+    guard::Guard,
+    revision::{Revision, RevisionStep},
+};
+use dm_fence::{DdlRun, DdlStep, FenceUpdate, Intent, IntentState, Observed};
+use dm_model::error::{Report, Retry};
 use dm_mysql::{Error, catalog::schema};
 
-use super::{DdlPiece, DdlSettings, RunningDdl, refusal};
+use super::{
+    DdlPiece, DdlSettings, RunningDdl,
+    guarded::{self, Next},
+    refusal,
+};
 use crate::error::StoreError;
 use crate::fence::{
     ApplierOutcome, SqlWrite,
-    applier::{Applier, closed},
+    applier::{Applier, ApplierConnection, closed},
     intent, tables,
 };
+
+const TABLE_EXISTS: u16 = 1050;
 
 /// Plans a revision from the refused statement, the error number and the target's SHOW CREATE
 /// TABLE. Its error says what the user must do first.
@@ -24,6 +35,7 @@ pub type Planner =
 /// The state of a piece, which its owner keeps from the first attempt to the last.
 pub struct PieceRun {
     planner: Option<Planner>,
+    guard: Option<Guard>,
     /// Of the piece itself, or of the revision's current statement.
     run: DdlRun,
     phase: Phase,
@@ -75,7 +87,14 @@ impl PieceRun {
             );
         }
 
-        Self { planner, run: DdlRun::new(current.cloned()), phase, obstacle: None }
+        Self { planner, guard: None, run: DdlRun::new(current.cloned()), phase, obstacle: None }
+    }
+
+    /// Adds the piece's guard, unless an earlier owner has completed the piece: the target may
+    /// already reflect later ones.
+    #[must_use]
+    pub fn guarded_by(self, guard: Option<Guard>) -> Self {
+        if self.run.step() == DdlStep::Complete { self } else { Self { guard, ..self } }
     }
 
     /// Whether a revision replaces the piece.
@@ -88,7 +107,7 @@ impl PieceRun {
         if let Phase::Revised(revision) = &self.phase { revision.notes() } else { &[] }
     }
 
-    /// After a refusal, the planner's error.
+    /// After a refusal, the error of the planner or the guard.
     pub fn obstacle(&self) -> Option<&Report> {
         self.obstacle.as_deref()
     }
@@ -102,7 +121,7 @@ impl PieceRun {
         also: &[SqlWrite],
         notify: &(dyn Fn(RunningDdl) + Send + Sync),
     ) -> ApplierOutcome {
-        if self.planner.is_none() && !self.is_revised() {
+        if self.planner.is_none() && self.guard.is_none() && !self.is_revised() {
             return applier.execute_ddl(piece, &mut self.run, finish, also, notify).await;
         }
 
@@ -122,7 +141,10 @@ impl PieceRun {
         ctx: &mut Context<'_>,
     ) -> Result<Vec<SqlWrite>, ApplierOutcome> {
         if !self.is_revised() {
-            self.try_original(ctx).await?;
+            match self.guard.clone() {
+                Some(guard) => self.follow_guard(ctx, &guard).await?,
+                None => self.try_original(ctx).await?,
+            }
         }
 
         let revision = match &mut self.phase {
@@ -163,6 +185,35 @@ impl PieceRun {
 
             ctx.store(&next).await?;
             *revision = next;
+            self.run = DdlRun::new(None);
+        }
+    }
+
+    /// Executes the statements that the guard allows.
+    async fn follow_guard(
+        &mut self,
+        ctx: &mut Context<'_>,
+        guard: &Guard,
+    ) -> Result<(), ApplierOutcome> {
+        loop {
+            // Otherwise `send` may only wait for an earlier statement, which was another one.
+            let is_fresh = self.run.step() == DdlStep::Announce;
+
+            match ctx.next(guard).await? {
+                Next::Last(piece)
+                    if piece == *ctx.piece && (is_fresh || *guard == Guard::NoRows) =>
+                {
+                    return self.try_original(ctx).await;
+                }
+                Next::Last(piece) if is_fresh => return ctx.send(&piece, &mut self.run).await,
+                Next::Last(piece) | Next::Step(piece) => ctx.send(&piece, &mut self.run).await?,
+                Next::Refusal => {
+                    let error = StoreError::ForeignTable { table: ctx.piece.target.clone() };
+                    self.obstacle = Some(Box::new(Report::of(&error, Retry::Never)));
+                    let error = error.into();
+                    return Err(ApplierOutcome::Data { number: TABLE_EXISTS, statement: 0, error });
+                }
+            }
             self.run = DdlRun::new(None);
         }
     }
@@ -227,6 +278,23 @@ struct Context<'a> {
 impl Context<'_> {
     async fn send(&mut self, piece: &DdlPiece, run: &mut DdlRun) -> Result<(), ApplierOutcome> {
         Box::pin(self.applier.take_effect(piece, run, self.finish, self.notify)).await
+    }
+
+    async fn next(&mut self, guard: &Guard) -> Result<Next, ApplierOutcome> {
+        self.applier.open().await?;
+
+        let target = &self.applier.target;
+        let next = match &mut self.applier.connected {
+            Some(ApplierConnection { conn, facts, .. }) => {
+                Box::pin(guarded::next(conn, target, facts, self.piece, guard)).await
+            }
+            None => Err(Error::Query { doing: "look at a table", source: closed() }),
+        };
+
+        next.map_err(|error| {
+            self.applier.abandon();
+            ApplierOutcome::NotCommitted { error }
+        })
     }
 
     async fn create_table(&mut self) -> Result<Option<String>, ApplierOutcome> {

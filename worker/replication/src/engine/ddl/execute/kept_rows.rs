@@ -103,7 +103,10 @@ fn find(
         }
 
         for table in tables.iter().filter(|table| Some(*table) != piece.renamed_to().as_ref()) {
-            if plan.departures.contains_key(table) || plan.renamed_to_excluded.contains_key(table) {
+            if plan.departures.contains_key(table)
+                || plan.spared.contains(table)
+                || plan.renamed_to_excluded.contains_key(table)
+            {
                 continue;
             }
 

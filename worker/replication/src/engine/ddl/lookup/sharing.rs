@@ -46,7 +46,12 @@ impl DdlLookup<'_> {
         // cached.
         let unknown: Vec<TargetObject> = pieces
             .iter()
-            .filter(|piece| self.config.merges.is_sharded || !is_creation(piece))
+            .filter(|piece| {
+                let is_dropped = |schema| self.schemas.table_defs.is_schema_dropped(schema);
+                self.config.merges.is_sharded
+                    || !is_creation(piece)
+                    || piece.database().is_some_and(is_dropped)
+            })
             .flat_map(|piece| self.changes(piece))
             .filter(|object| self.schemas.sharing.is_unknown_to_ddl(&self.config.merges, object))
             .collect();

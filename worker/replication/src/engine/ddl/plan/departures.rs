@@ -69,7 +69,7 @@ pub(super) fn rename(
             || config
                 .online_ddl
                 .as_ref()
-                .is_some_and(|patterns| patterns.kind(&table.table) != TableKind::Real)
+                .is_some_and(|patterns| patterns.kind_of(table) != TableKind::Real)
     };
     if is_special(&from) || is_special(&to) || planner.is_view(piece) {
         return Ok(None);

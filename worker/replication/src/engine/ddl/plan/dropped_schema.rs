@@ -2,14 +2,15 @@
 //!
 //! The target database is dropped only if all its tables come from the dropped source database. Any
 //! other target table that is fed by one dropped table alone gets a DROP TABLE, so that a later
-//! table of that name starts empty.
+//! table of that name starts empty. The DROP DATABASE carries the names of the task's tables, and
+//! the applier drops only those if the target database has anything else.
 //!
 //! For example, if `shop.t` is routed to `dw.t`, `DROP DATABASE shop` also drops `dw.t`. A table is
 //! spared if the original DM is already past the statement (`was_executed_by_dm`). `kept` applies
 //! the task's filters, and `plan.left_out` collects warnings about what is not dropped.
 
 use dm_ddl::{ParseContext, Piece};
-use dm_fence::{DdlEffect, departure::Cause};
+use dm_fence::{DdlEffect, ddl::guard::Guard, departure::Cause};
 
 use super::{DdlPlan, DdlPlanner, departures};
 use crate::engine::{Error, ddl::existing::Presence, read::Part};
@@ -33,6 +34,10 @@ impl DdlPlanner<'_> {
             if self.config.router.reference_rule(target).is_some() {
                 schema_stays |= target.schema == target_schema;
                 super::origins::lose(table, plan);
+                continue;
+            }
+
+            if self.existing.is_uncopied(table) {
                 continue;
             }
 
@@ -77,7 +82,16 @@ impl DdlPlanner<'_> {
                  only the tables that the task knows are dropped"
             ));
         } else {
-            parts.extend(self.translated(piece, &mut plan.warnings)?);
+            // The target tables that former tables have left behind are the task's, too.
+            let mut own: Vec<_> = drops.iter().map(|(_, target, _)| (*target).clone()).collect();
+            for former in self.table_defs.with_rows_left() {
+                own.extend(self.target_of(former)?);
+            }
+            let own = own.into_iter().filter(|target| target.schema == target_schema);
+            let guard = Guard::OwnTables(own.map(|target| target.table).collect());
+
+            let guarded = |part| Part { guard: Some(guard.clone()), ..part };
+            parts.extend(self.translated(piece, &mut plan.warnings)?.into_iter().map(guarded));
         }
 
         Ok(parts)

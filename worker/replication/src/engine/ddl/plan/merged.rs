@@ -456,5 +456,6 @@ fn repeatable_dml(sql: &str, target: TableName) -> Part {
         n_fallbacks: 0,
         converts_charset: false,
         index_planner: None,
+        guard: None,
     }
 }

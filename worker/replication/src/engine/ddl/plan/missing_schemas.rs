@@ -54,6 +54,7 @@ impl DdlPlanner<'_> {
                     n_fallbacks: 0,
                     converts_charset: false,
                     index_planner: None,
+                    guard: None,
                 });
             }
         }

@@ -81,7 +81,7 @@ fn is_excluded(planner: &DdlPlanner<'_>, table: &TableName) -> bool {
     let config = planner.config;
 
     !config.block_allow.allows_table(table)
-        && config.online_ddl.as_ref().is_none_or(|it| it.kind(&table.table) == TableKind::Real)
+        && config.online_ddl.as_ref().is_none_or(|it| it.kind_of(table) == TableKind::Real)
 }
 
 /// Whether the table has a target of its own, and the task allows its automatic copy.

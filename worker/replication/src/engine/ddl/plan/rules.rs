@@ -41,7 +41,7 @@ impl DdlPlanner<'_> {
                 .config
                 .online_ddl
                 .as_ref()
-                .map_or(TableKind::Real, |rules| rules.kind(&table.table));
+                .map_or(TableKind::Real, |rules| rules.kind_of(&table));
             match kind {
                 TableKind::Real => {}
                 TableKind::Ghost | TableKind::Trash => return Err(Error::OnlineDdl { table }),
@@ -171,6 +171,7 @@ impl DdlPlanner<'_> {
                 n_fallbacks: 0,
                 converts_charset: false,
                 index_planner: None,
+                guard: None,
             });
         }
 
@@ -214,6 +215,7 @@ pub(super) fn table_part(piece: &Piece, route: &impl Fn(&TableName) -> TableName
         n_fallbacks: 0,
         converts_charset: false,
         index_planner: None,
+        guard: None,
     }
 }
 

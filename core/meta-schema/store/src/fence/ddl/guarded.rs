@@ -1,0 +1,103 @@
+//! Looks at the target for the [`Guard`] of a piece, and chooses the statement that runs for it.
+//!
+//! Every such statement may run twice, so nothing of the choice is stored: the next owner looks
+//! again.
+
+use dm_fence::ddl::guard::{DropStep, Guard, SchemaContents};
+use dm_model::{
+    TableName,
+    quoting::{literal, quote_identifier},
+};
+use dm_mysql::{Error, Result, ServerFacts, catalog::schema};
+use mysql_async::{Conn, prelude::Queryable};
+use tracing::warn;
+
+use super::{DdlPiece, packet::SCHEMA_EXISTS};
+use crate::{fence::FenceTarget, sweep::foreign_rows::other_tasks};
+
+/// What runs next for a guarded piece.
+pub(super) enum Next {
+    /// This statement completes it.
+    Last(DdlPiece),
+    /// After this statement, the target is inspected again.
+    Step(DdlPiece),
+    /// The table has rows that are not the task's.
+    Refusal,
+}
+
+pub(super) async fn next(
+    conn: &mut Conn,
+    target: &FenceTarget,
+    facts: &ServerFacts,
+    piece: &DdlPiece,
+    guard: &Guard,
+) -> Result<Next> {
+    let database = piece.target.schema.as_str();
+    let with = |statement, ignorable| DdlPiece { statement, ignorable, ..piece.clone() };
+
+    Ok(match guard {
+        Guard::OwnTables(own) => match contents(conn, facts, database).await?.drop_step(own) {
+            DropStep::Schema => Next::Last(piece.clone()),
+            // One table at a time, because TiDB makes a job for each, and only one job is awaited.
+            DropStep::Table(table) => {
+                let table = TableName::new(database, table);
+                Next::Step(with(format!("DROP TABLE IF EXISTS {table}"), &[]))
+            }
+            DropStep::Keep => {
+                warn!(database, "the database stays, because it has objects of others");
+
+                // The piece needs an intent to be completed. This statement is never sent.
+                let sql = format!("CREATE DATABASE IF NOT EXISTS {}", quote_identifier(database));
+                Next::Last(with(sql, &[SCHEMA_EXISTS]))
+            }
+        },
+        Guard::Defaults { alter } if schema::create_schema(conn, database).await?.is_some() => {
+            Next::Last(with(alter.clone(), &[]))
+        }
+        Guard::NoRows if has_foreign_rows(conn, target, &piece.target).await? => Next::Refusal,
+        Guard::Defaults { .. } | Guard::NoRows => Next::Last(piece.clone()),
+    })
+}
+
+/// SHOW resolves the database's name as DROP DATABASE does, whatever the server does about case.
+async fn contents(conn: &mut Conn, facts: &ServerFacts, database: &str) -> Result<SchemaContents> {
+    let sql = format!("SHOW FULL TABLES FROM {}", quote_identifier(database));
+    let listed: Vec<(String, String)> = match conn.query(&sql).await {
+        Err(error) if schema::is_absent(&error) => return Ok(SchemaContents::default()),
+        listed => listed.map_err(Error::execute(&sql))?,
+    };
+    let (tables, others): (Vec<_>, Vec<_>) =
+        listed.into_iter().partition(|(_, kind)| kind == "BASE TABLE");
+
+    let name = literal(&database.to_lowercase());
+    let sql = format!(
+        "SELECT 1 FROM information_schema.routines WHERE LOWER(routine_schema) = {name} UNION \
+         SELECT 1 FROM information_schema.events WHERE LOWER(event_schema) = {name}"
+    );
+    let has_programs = match conn.query_first::<u8, _>(&sql).await {
+        // For example, a server whose event scheduler is disabled cannot list events.
+        Err(mysql_async::Error::Server(_)) => true,
+        row => row.map_err(Error::execute(&sql))?.is_some(),
+    };
+
+    Ok(SchemaContents {
+        tables: tables.into_iter().map(|(table, _)| table).collect(),
+        has_other_objects: has_programs || !others.is_empty(),
+        ignores_case: facts.lower_case_table_names != 0,
+    })
+}
+
+/// A table that another task fills is merged on purpose, and a view has an error of its own.
+async fn has_foreign_rows(
+    conn: &mut Conn,
+    target: &FenceTarget,
+    table: &TableName,
+) -> Result<bool> {
+    if schema::is_view(conn, table).await? || schema::have_rows(conn, &[table]).await? != [true] {
+        return Ok(false);
+    }
+
+    let name = table.to_string().to_lowercase();
+    let others = other_tasks(conn, &target.meta_schema, target.subtask.task.as_str()).await?;
+    Ok(!others.iter().any(|(other, _)| other.to_string().to_lowercase() == name))
+}
