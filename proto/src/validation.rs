@@ -234,7 +234,7 @@ fn comparison(status: &Status, subtask_stage: Stage) -> pb::ValidationComparison
             + tables.n_not_compared,
         pending_tables: tables.n_pending,
         different_tables: tables.n_different,
-        not_compared_tables: tables.n_not_compared,
+        not_compared_tables: tables.n_not_compared + tables.n_miscomputed,
         open_differences: status.differences.n_open,
         ignored_differences: status.differences.n_ignored,
         budget_percent: status.budget.percent(),

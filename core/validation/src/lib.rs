@@ -9,6 +9,7 @@
 pub mod copies;
 pub mod digest;
 mod json;
+pub mod json_sample;
 mod literal;
 mod normal_form;
 pub mod reader;

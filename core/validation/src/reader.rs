@@ -309,9 +309,19 @@ impl Reader {
     pub fn image(&self, text: impl Fn(&Field) -> Logged) -> impl Iterator<Item = Logged> {
         self.fields.iter().map(move |field| match (self.constant(field), text(field)) {
             (Some(constant), _) => Logged::Value(constant.into_owned()),
+            // A server need not compute a virtual column for its binlog.
+            (None, _) if !field.is_key && self.side.is_virtual(&field.name) => Logged::Unknown,
             (None, Logged::Value(value)) => Logged::Value(field.normalize(&value).into_owned()),
             (None, other) => other,
         })
+    }
+
+    /// The positions of the compared JSON columns whose documents DM writes to the target.
+    pub fn json_columns(&self) -> Vec<usize> {
+        let is_written = |field: &&Field| {
+            *self.data_type(field) == DataType::Json && self.side.stores(&field.name)
+        };
+        self.fields.iter().filter(is_written).filter_map(|field| field.column_idx).collect()
     }
 
     /// The key of a row image; `None` if one of its values is unknown.

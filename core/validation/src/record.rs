@@ -2,6 +2,7 @@
 //! validator writes [`Status`], [`TableStatus`] and [`Difference`]s.
 
 mod cascade;
+mod column_change;
 mod difference;
 mod leftovers;
 mod postponed;
@@ -14,6 +15,7 @@ mod urgency;
 
 pub use self::{
     cascade::{CASCADE_NOTE, Cascade},
+    column_change::ColumnChange,
     difference::{Cell, Difference, DifferenceKind, DifferenceState, RowKey, StoredDifference},
     leftovers::{LEFTOVER_WARNING, LeftoverSummary, Leftovers, Omissions},
     postponed::Postponed,

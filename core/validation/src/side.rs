@@ -49,6 +49,11 @@ impl ComparisonSide {
         self.column(name).is_some() || self.extracted_value(name).is_some()
     }
 
+    pub(crate) fn is_virtual(&self, name: &str) -> bool {
+        let generated = self.column(name).and_then(|column| column.generated.as_ref());
+        generated.is_some_and(|generated| !generated.stored)
+    }
+
     /// Whether the table has the column, and it is not generated. An extracted column counts.
     pub(crate) fn stores(&self, name: &str) -> bool {
         self.column(name).is_some_and(|column| column.generated.is_none())

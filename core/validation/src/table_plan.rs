@@ -9,6 +9,7 @@
 #[cfg(test)]
 pub(crate) mod tests;
 mod traversals;
+mod virtual_columns;
 
 use dm_ddl::table::{Column, DataType, IndexOn};
 use dm_model::quoting::quote_identifier;
@@ -45,9 +46,11 @@ pub struct TablePlan {
     pub has_unique_key: bool,
     /// Whether rows that only the target has are no difference.
     pub ignores_extra_rows: bool,
-    /// Columns that are not migrated: virtual ones, those in `ignore-columns`, and those that only
-    /// the target has.
+    /// Columns that are neither migrated nor compared: virtual ones, those in `ignore-columns`, and
+    /// those that only the target has.
     pub ignored_columns: Vec<String>,
+    /// The columns that are virtual on all sides, and [compared](Self::with_virtual_columns).
+    pub virtual_columns: Vec<String>,
     /// Migrated columns that the target or another shard lacks.
     pub unmatched_columns: Vec<String>,
 }
@@ -102,35 +105,14 @@ impl TablePlan {
         }
 
         let reader = |side: &ComparisonSide| {
-            let field = |name: &&str| {
-                let target_type = target.column(name)?.data_type.clone();
-                let has_same_type = |other: &ComparisonSide| {
-                    other.column(name).is_some_and(|column| column.data_type == target_type)
-                };
-                let (expression, form) =
-                    if needs_ordinal(&target_type) && sides().all(has_same_type) {
-                        (format!("{} + 0", quote_identifier(name)), NormalForm::Ordinal)
-                    } else {
-                        side.field(name, &target_type)?
-                    };
-
+            let with_role = |name: &&str| {
                 Some(Field {
-                    column_idx: side.table_def.column(name).map(|(at, _)| at),
-                    target_type,
-                    name: (*name).to_owned(),
-                    expression,
-                    // MariaDB's JSON is text. It is compared by value as soon as one side has a
-                    // real JSON column. See the MariaDB manual, "JSON Data Type".
-                    form: if has_type(name, |data_type| *data_type == DataType::Json) {
-                        NormalForm::Json
-                    } else {
-                        form
-                    },
                     is_key: key.contains(name),
                     is_searched: searched.contains(name) && key.contains(name),
+                    ..field(name, side, sources, target)?
                 })
             };
-            let fields = names.iter().map(field).collect::<Option<_>>()?;
+            let fields = names.iter().map(with_role).collect::<Option<_>>()?;
 
             Some(Reader {
                 side: side.clone(),
@@ -148,6 +130,7 @@ impl TablePlan {
             // The rows of the other shards would all look extra.
             ignores_extra_rows: scope == Scope::Shard,
             ignored_columns: ignored,
+            virtual_columns: Vec::new(),
             unmatched_columns: unmatched,
         })
     }
@@ -211,6 +194,41 @@ pub fn may_scan(reader: &Reader) -> bool {
         || !reader.has_index
 }
 
+/// How `side` reads the column `name`, as a value outside the key.
+fn field(
+    name: &str,
+    side: &ComparisonSide,
+    sources: &[ComparisonSide],
+    target: &ComparisonSide,
+) -> Option<Field> {
+    let types = || {
+        let sides = [target].into_iter().chain(sources);
+        sides.map(|side| side.column(name).map(|column| &column.data_type))
+    };
+
+    let target_type = target.column(name)?.data_type.clone();
+    let (expression, form) =
+        if needs_ordinal(&target_type) && types().all(|other| other == Some(&target_type)) {
+            (format!("{} + 0", quote_identifier(name)), NormalForm::Ordinal)
+        } else {
+            side.field(name, &target_type)?
+        };
+
+    // MariaDB's JSON is text. It is compared by value as soon as one side has a real JSON column.
+    // See the MariaDB manual, "JSON Data Type".
+    let is_json = types().any(|data_type| data_type == Some(&DataType::Json));
+
+    Some(Field {
+        column_idx: side.table_def.column(name).map(|(at, _)| at),
+        target_type,
+        name: name.to_owned(),
+        expression,
+        form: if is_json { NormalForm::Json } else { form },
+        is_key: false,
+        is_searched: false,
+    })
+}
+
 /// The columns of all sides by their role. Compared ones have the target's spelling and order.
 #[derive(Default)]
 struct Columns<'a> {
@@ -222,8 +240,6 @@ struct Columns<'a> {
 impl<'a> Columns<'a> {
     fn of(sources: &'a [ComparisonSide], target: &'a ComparisonSide) -> Self {
         let sides = || [target].into_iter().chain(sources);
-        let is_virtual =
-            |column: &Column| column.generated.as_ref().is_some_and(|generated| !generated.stored);
 
         let mut columns = Self::default();
         let mut seen = std::collections::BTreeSet::new();
@@ -236,9 +252,7 @@ impl<'a> Columns<'a> {
                     && !side.column(name).is_some_and(Column::is_generated_invisible_key)
             };
 
-            if sides().all(|side| side.has(name))
-                && !sides().all(|side| side.column(name).is_some_and(is_virtual))
-            {
+            if sides().all(|side| side.has(name)) && !sides().all(|side| side.is_virtual(name)) {
                 columns.compared.push(name);
             } else if sources.iter().any(is_migrated) {
                 columns.unmatched.push(name.to_owned());

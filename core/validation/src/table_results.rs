@@ -15,7 +15,8 @@ use dm_model::{TableName, UnixMillis};
 
 pub use self::cascades::{CascadeTracker, ParentChange};
 use crate::record::{
-    Leftovers, OtherWriter, Rescan, RowKey, Status, TableCounts, TableState, TableStatus,
+    ColumnChange, Leftovers, OtherWriter, Rescan, RowKey, Status, TableCounts, TableState,
+    TableStatus,
 };
 
 /// With more differences than this, a table differs as a whole, and no further ones are stored.
@@ -138,6 +139,27 @@ impl TableResults {
     pub fn reset(&mut self, name: &TableName) {
         self.change(name, |table| {
             (table.state, table.cursor, table.scan_began_at) = (TableState::Pending, None, None)
+        });
+    }
+
+    /// Records that the values of `column` change in the target. Returns whether that is new.
+    pub fn note_column(&mut self, name: &TableName, column: String, change: ColumnChange) -> bool {
+        let known = self.tables.get(name).map(|table| table.changed_columns.get(&column));
+        let is_new = known.is_some_and(|known| known != Some(&change));
+        if is_new {
+            self.change(name, |table| {
+                table.changed_columns.insert(column, change);
+            });
+        }
+        is_new
+    }
+
+    /// Has the table's miscomputed columns compared again, because their expressions may have been
+    /// changed. It discards the table's result.
+    pub fn forget_miscomputed(&mut self, name: &TableName) {
+        self.reset(name);
+        self.change(name, |table| {
+            table.changed_columns.retain(|_, change| *change != ColumnChange::Miscomputed);
         });
     }
 
@@ -288,6 +310,10 @@ impl TableResults {
                 TableState::Different(_) => counts.n_different += 1,
                 TableState::NotCompared(_) => counts.n_not_compared += 1,
             }
+
+            let is_compared = *table.proven_state() == TableState::Compared;
+            counts.n_miscomputed += u64::from(is_compared && table.miscomputed().next().is_some());
+            counts.n_with_changed_columns += u64::from(!table.changed_columns.is_empty());
         }
 
         (status.tables, status.n_outdated) = (Some(counts), self.outdated().count() as u64);

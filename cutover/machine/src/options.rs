@@ -5,7 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_proxy_gate::Policy;
 use serde::{Deserialize, Serialize};
 
-use crate::{checklist::FindingId, rollback::Method};
+use crate::{
+    checklist::{FindingId, Severity},
+    rollback::Method,
+};
 
 /// The flags of `dmctl cutover`, with its defaults. Durations are in milliseconds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,6 +76,14 @@ impl Default for Options {
             rollback: None,
             losses: BTreeSet::new(),
         }
+    }
+}
+
+impl Options {
+    /// The severity of a known difference that can change a result of the application. It blocks a
+    /// cutover until it is accepted. A rollback is an emergency, so there it only warns.
+    pub fn difference_severity(&self) -> Severity {
+        if self.rollback.is_some() { Severity::Warning } else { Severity::Blocks }
     }
 }
 

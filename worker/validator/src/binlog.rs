@@ -8,10 +8,10 @@ mod connection;
 mod ddl;
 mod text;
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use dm_binlog::{
-    Body, Decoder, Event, Header, MappedTable, RowsKind, Tables, Value, payload::InnerEvents,
+    Body, Decoder, Event, Header, MappedTable, RowsKind, Tables, Value, json, payload::InnerEvents,
 };
 use dm_ddl::{ParseContext, table::Table};
 use dm_feed::row_permits::{Holder, Permit, RowPermits};
@@ -162,11 +162,7 @@ impl Binlog {
             return None;
         };
 
-        // An image may lack generated columns: MariaDB from 11 on omits them from updates and
-        // deletes. See `tests/cases/differential/regressions/computed_columns.sql`.
-        let is_spare =
-            |at: usize| table.columns.get(at).is_none_or(|column| column.generated.is_some());
-        let mut reader = rows.reader_without(&event.map.plan, is_spare).ok()?;
+        let mut reader = rows.reader_without(&event.map.plan, |at| is_spare(table, at)).ok()?;
         let mut before = Vec::new();
         let mut after = Vec::new();
         while reader.next(&mut before, &mut after).ok()? {
@@ -177,6 +173,33 @@ impl Binlog {
         }
 
         Some(())
+    }
+
+    /// The positions of the JSON columns that have [SQL types](json::has_sql_types) after a change
+    /// of the event. `None` if the rows do not fit `table`.
+    pub(crate) fn typed_json_columns(
+        &mut self,
+        event: &RowsEvent,
+        table: &Table,
+    ) -> Option<BTreeSet<usize>> {
+        let Body::Rows(rows) = self.decode(&event.raw, event.payload).ok()?.body else {
+            return None;
+        };
+
+        let mut reader = rows.reader_without(&event.map.plan, |at| is_spare(table, at)).ok()?;
+        let mut before = Vec::new();
+        let mut after = Vec::new();
+        let mut typed = BTreeSet::new();
+        while reader.next(&mut before, &mut after).ok()? {
+            for (at, value) in after.iter().enumerate() {
+                if matches!(value, Value::Json(document) if json::has_sql_types(document)) {
+                    typed.insert(at);
+                }
+            }
+        }
+
+        typed.extend(reader.typed_by_differences());
+        Some(typed)
     }
 
     fn decode<'a>(&mut self, raw: &'a [u8], payload: Option<Header>) -> Result<Event<'a>> {
@@ -242,4 +265,11 @@ impl Binlog {
 
         Ok(None)
     }
+}
+
+/// Whether an image may lack the column at this position. MariaDB from 11 on omits generated
+/// columns from updates and deletes. See
+/// `tests/cases/differential/regressions/computed_columns.sql`.
+fn is_spare(table: &Table, at: usize) -> bool {
+    table.columns.get(at).is_none_or(|column| column.generated.is_some())
 }

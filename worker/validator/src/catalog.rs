@@ -343,6 +343,19 @@ impl Entry {
 }
 
 impl Comparison {
+    /// The same comparison, with those deterministic virtual columns that `are_wanted`.
+    pub(crate) fn with_virtual_columns(
+        self: Arc<Self>,
+        are_wanted: impl Fn(&str) -> bool,
+    ) -> Arc<Self> {
+        if !self.plan.ignores_virtual_columns() {
+            return self;
+        }
+
+        let plan = self.plan.clone().with_virtual_columns(are_wanted);
+        Arc::new(Self { entry: Arc::clone(&self.entry), shards: self.shards.clone(), plan })
+    }
+
     pub(crate) fn name(&self) -> &TableName {
         &self.entry.shard.name
     }

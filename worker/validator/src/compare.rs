@@ -13,6 +13,7 @@
 
 pub(crate) mod parents;
 pub(crate) mod shards;
+pub(crate) mod virtual_columns;
 pub(crate) mod window;
 
 use std::collections::BTreeMap;
@@ -108,16 +109,20 @@ pub(crate) async fn judge(
         return Err(Error::Stale);
     }
 
-    let table = comparison.name().clone();
-    let event = match excuse(checkout, comparison).await? {
-        Some(excuse) => Event::Finished {
-            table,
-            state: TableState::NotCompared(format!("rows differ, but {excuse}")),
-            notes: Vec::new(),
-        },
-        None => Event::Differences(table, differences),
-    };
-    job.send(event).await;
+    let miscomputed = virtual_columns::take(comparison, &mut differences);
+    if !differences.is_empty() {
+        let table = comparison.name().clone();
+        let event = match excuse(checkout, comparison).await? {
+            Some(excuse) => Event::Finished {
+                table,
+                state: TableState::NotCompared(format!("rows differ, but {excuse}")),
+                notes: Vec::new(),
+            },
+            None => Event::Differences(table, differences),
+        };
+        job.send(event).await;
+    }
+    virtual_columns::report(job, comparison, miscomputed).await;
 
     Ok(outcomes)
 }
@@ -288,6 +293,9 @@ pub(crate) async fn verify_premises(
     let mut is_current = entry
         .plan_of(plan.scope, comparison.shards.clone(), subtask, &mut checkout.servers)
         .await?
+        .map(|it| {
+            it.with_virtual_columns(|name| plan.virtual_columns.iter().any(|own| own == name))
+        })
         .is_ok_and(|it| it.plan == *plan);
     let membership = membership(subtask, &mut checkout.servers.target).await?;
     is_current &= membership.omissions_of(&entry.shard.target) == entry.omissions.as_ref();

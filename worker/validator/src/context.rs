@@ -14,11 +14,18 @@ mod meter;
 mod pool;
 mod replication_wait;
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use dm_model::TableName;
 use dm_mysql::LargeRows;
-use dm_validation::{record::Urgency, table_results::CascadeTracker};
+use dm_validation::{
+    record::Urgency,
+    table_results::{CascadeTracker, TableResults},
+};
 use parking_lot::Mutex;
 use tokio::{
     sync::{Semaphore, SemaphorePermit, watch},
@@ -63,6 +70,7 @@ pub(crate) struct Context {
     urgency: watch::Receiver<Urgency>,
     catalog: Mutex<Arc<Catalog>>,
     given_up: Mutex<BTreeSet<TableName>>,
+    miscomputed: Mutex<BTreeMap<TableName, Vec<String>>>,
     /// The tables whose changes the follower only counts.
     pub(crate) postponed: Mutex<BTreeSet<TableName>>,
 }
@@ -82,6 +90,7 @@ impl Context {
             cascades: Mutex::default(),
             catalog: Mutex::default(),
             given_up: Mutex::default(),
+            miscomputed: Mutex::default(),
             postponed: Mutex::default(),
             subtask,
         }
@@ -141,6 +150,17 @@ impl Context {
 
     pub(crate) fn set_given_up(&self, tables: BTreeSet<TableName>) {
         *self.given_up.lock() = tables;
+    }
+
+    /// The table's virtual columns for which the target is known to compute other values.
+    pub(crate) fn miscomputed(&self, table: &TableName) -> Vec<String> {
+        self.miscomputed.lock().get(table).into_iter().flatten().cloned().collect()
+    }
+
+    pub(crate) fn set_miscomputed(&self, results: &TableResults) {
+        let tables = results.tables().filter(|table| table.miscomputed().next().is_some());
+        *self.miscomputed.lock() =
+            tables.map(|it| (it.source.clone(), it.miscomputed().cloned().collect())).collect();
     }
 
     /// The connections are taken last, because a server may close one that is idle during a long

@@ -26,7 +26,8 @@ use std::{
 use dm_binlog::RowsKind;
 use dm_model::{Location, TableName};
 use dm_validation::{
-    record::ChangeCounts,
+    reader::Reader,
+    record::{ChangeCounts, ColumnChange},
     row::Key,
     rule::{Outcome, Unlogged},
     table_plan::Scope,
@@ -37,7 +38,7 @@ use self::uncompared::Uncompared;
 use crate::{
     binlog::{Binlog, Ddl, ImageReader, Item, RowsEvent},
     catalog::{Catalog, Comparison, Entry},
-    compare::{MAX_KEYS, glance, judge},
+    compare::{MAX_KEYS, glance, judge, virtual_columns},
     context::Checkout,
     error::{Error, Result},
     job::{Event, Job},
@@ -77,6 +78,10 @@ struct Followed {
     pending: BTreeMap<Key, Pending>,
     /// Its rows must not be read from the source and the target at the same time.
     has_large_rows: bool,
+    /// The indexes of the JSON columns in which no value with an SQL type was seen yet.
+    plain_json: Vec<usize>,
+    /// The virtual columns that were known to be miscomputed when the plan was made.
+    miscomputed: Vec<String>,
 }
 
 /// The last change of a key.
@@ -182,6 +187,7 @@ impl Follower {
                     cascades::on_rows(&self.job.context, &mut self.binlog, &event, table_def);
 
                     let Some(entry) = entry else { continue };
+                    self.report_json_types(&entry.shard.name, &event).await;
                     match self.add(&entry.shard.name, &event) {
                         Some(n_more) => n_bytes += n_more,
                         None => self.skip(entry.shard.name.clone()),
@@ -243,6 +249,13 @@ impl Follower {
     async fn follow(&mut self, checkout: &mut Checkout<'_>, entry: &Arc<Entry>) -> Result<()> {
         let name = &entry.shard.name;
         let subtask = &checkout.context.subtask;
+
+        // The plan has other virtual columns than the scans have now.
+        let miscomputed = checkout.context.miscomputed(name);
+        if self.tables.get(name).is_some_and(|table| table.miscomputed != miscomputed) {
+            self.skip(name.clone());
+        }
+
         if self.tables.contains_key(name) || self.skipped.contains(name) || self.is_excluded(name) {
             return Ok(());
         }
@@ -257,10 +270,15 @@ impl Follower {
 
         match planned {
             Ok(Ok(comparison)) if comparison.plan.unmatched_columns.is_empty() => {
-                self.tables.insert(
-                    name.clone(),
-                    Followed { comparison, pending: BTreeMap::new(), has_large_rows: false },
-                );
+                let comparison = virtual_columns::add(checkout, comparison).await?;
+                let followed = Followed {
+                    plain_json: own_reader(&comparison).map_or_else(Vec::new, Reader::json_columns),
+                    comparison,
+                    pending: BTreeMap::new(),
+                    has_large_rows: false,
+                    miscomputed,
+                };
+                self.tables.insert(name.clone(), followed);
                 Ok(())
             }
             Err(error) if !concerns_table(&error) => Err(error),
@@ -269,15 +287,35 @@ impl Follower {
         }
     }
 
+    /// Reports the JSON columns to which the event writes values with an SQL type. Comparing the
+    /// rows cannot find them, because they are printed like the values that the target gets.
+    async fn report_json_types(&mut self, name: &TableName, event: &RowsEvent) {
+        let Some(Followed { comparison, plain_json, .. }) = self.tables.get_mut(name) else {
+            return;
+        };
+        if plain_json.is_empty() || event.kind == RowsKind::Delete {
+            return;
+        }
+
+        let Some(reader) = own_reader(comparison) else { return };
+        let table_def = &reader.side.table_def;
+        let typed = self.binlog.typed_json_columns(event, table_def).unwrap_or_default();
+        let found = plain_json.extract_if(.., |idx| typed.contains(idx));
+        let columns: Vec<_> = found.map(|idx| table_def.columns[idx].name.clone()).collect();
+
+        if !columns.is_empty() {
+            let table = name.clone();
+            self.job.send(Event::Columns { table, columns, change: ColumnChange::JsonTypes }).await;
+        }
+    }
+
     /// Makes the keys of the event's changes pending. Returns the memory of the new keys; `None` if
     /// the changes cannot be compared.
     fn add(&mut self, name: &TableName, event: &RowsEvent) -> Option<usize> {
-        let Followed { comparison, pending, has_large_rows } = self.tables.get_mut(name)?;
+        let Followed { comparison, pending, has_large_rows, .. } = self.tables.get_mut(name)?;
         *has_large_rows |= event.permit.is_some();
 
-        let shard_idx =
-            comparison.shards.iter().position(|shard| *shard == comparison.entry.shard)?;
-        let reader = &comparison.plan.sources[shard_idx];
+        let reader = own_reader(comparison)?;
         let is_postponed = self.job.context.postponed.lock().contains(name);
         let mut n_bytes = 0;
         self.binlog.changes(event, &reader.side.table_def, |images| {
@@ -492,6 +530,12 @@ impl Followed {
             }
         }
     }
+}
+
+/// The reader of the followed table, among those of all compared shards.
+fn own_reader(comparison: &Comparison) -> Option<&Reader> {
+    let shard_idx = comparison.shards.iter().position(|shard| *shard == comparison.entry.shard)?;
+    comparison.plan.sources.get(shard_idx)
 }
 
 /// Whether other tables can still be followed.

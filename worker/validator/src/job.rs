@@ -11,7 +11,7 @@ use dm_model::{Location, TableName};
 use dm_mysql::connector::background;
 use dm_runtime::Tasks;
 use dm_validation::record::{
-    Cascade, ChangeCounts, Difference, Postponed, RowKey, TableState, TargetPosition,
+    Cascade, ChangeCounts, ColumnChange, Difference, Postponed, RowKey, TableState, TargetPosition,
 };
 use futures::FutureExt;
 use tokio::{
@@ -41,6 +41,12 @@ pub(crate) struct Job {
 
 pub(crate) enum Event {
     Differences(TableName, Vec<Difference>),
+    /// The values of these columns change in the target.
+    Columns {
+        table: TableName,
+        columns: Vec<String>,
+        change: ColumnChange,
+    },
     /// The IDs of stored differences that no longer apply, and the reason.
     Resolved(Vec<u64>, &'static str),
     Scanned {

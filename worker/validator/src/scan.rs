@@ -26,6 +26,7 @@ use self::chunk::Tally;
 pub(crate) use self::recheck::{TABLE_GONE, recheck};
 use crate::{
     catalog::{Comparison, Entry, Planned},
+    compare::virtual_columns,
     error::{Error, Result},
     job::{self, Event, Job},
     subtask::OWN,
@@ -131,13 +132,17 @@ pub(crate) async fn run(
 async fn settled_plan(job: &Job, entry: &Arc<Entry>, scope: Scope) -> Result<Planned> {
     let mut checkout = job.context.check_out_for_scan().await?;
     let subtask = &job.context.subtask;
-    let planned = entry.plan(scope, subtask, &mut checkout.servers).await?;
+    let mut planned = entry.plan(scope, subtask, &mut checkout.servers).await?;
     if !planned.as_ref().is_ok_and(|it| it.plan.unmatched_columns.is_empty()) {
         checkout.await_replication(OWN).await?;
         let again = entry.plan(scope, subtask, &mut checkout.servers).await?;
         if again.as_ref().map(|it| &it.plan) != planned.as_ref().map(|it| &it.plan) {
             return Err(Error::Stale);
         }
+    }
+
+    if let Ok(comparison) = planned {
+        planned = Ok(virtual_columns::add(&mut checkout, comparison).await?);
     }
 
     if let Ok(own) = &planned
@@ -243,11 +248,14 @@ async fn next_bound(
 fn notes(job: &Job, Comparison { entry, plan, .. }: &Comparison) -> Vec<String> {
     let subtask = &job.context.subtask;
     let mut notes = Vec::new();
-    if !plan.ignored_columns.is_empty() {
-        notes.push(format!(
-            "these columns are not migrated and not compared: {}",
-            plan.ignored_columns.join(", ")
-        ));
+    let known = job.context.miscomputed(&entry.shard.name);
+    let (miscomputed, ignored): (Vec<_>, Vec<_>) =
+        plan.ignored_columns.iter().cloned().partition(|name| known.contains(name));
+    for (columns, text) in [
+        (miscomputed, "the target computes other values for these virtual columns"),
+        (ignored, "these columns are not migrated and not compared"),
+    ] {
+        notes.extend((!columns.is_empty()).then(|| format!("{text}: {}", columns.join(", "))));
     }
 
     if let Some(reason) = entry.reason_for_other_rows(subtask) {

@@ -112,6 +112,7 @@ impl<'a> Session<'a> {
         let status = store.status().await?;
         let mut table_results = TableResults::new(store.tables().await?);
         *context.cascades.lock() = CascadeTracker::resume(&mut table_results, clock::wall());
+        context.set_miscomputed(&table_results);
 
         // Replication's requests outlive a session. Their answers must not come from a stored
         // result or a resumed scan.
@@ -297,6 +298,7 @@ impl<'a> Session<'a> {
         if settings.min_pass > self.status.min_pass {
             self.status.min_pass = settings.min_pass;
             self.reset(|_| true);
+            self.forget_miscomputed(|_| true);
         }
 
         let follows = self.follows();
@@ -384,6 +386,17 @@ impl<'a> Session<'a> {
             .collect();
         names.iter().for_each(|name| self.table_results.reset(name));
         self.jobs.stop_scans(is_affected);
+    }
+
+    /// Has the miscomputed virtual columns of some tables compared again, because the operator may
+    /// have changed their expressions.
+    fn forget_miscomputed(&mut self, is_affected: impl Fn(&TableName) -> bool) {
+        let tables = self.table_results.tables().filter(|it| it.miscomputed().next().is_some());
+        let names: Vec<_> = tables.map(|it| it.source.clone()).filter(is_affected).collect();
+        if !names.is_empty() {
+            names.iter().for_each(|name| self.table_results.forget_miscomputed(name));
+            self.context.set_miscomputed(&self.table_results);
+        }
     }
 
     /// Locks out validators with older epochs. This is done on demand, so a subtask that never

@@ -7,12 +7,14 @@
 //! and a *pass* is one scan of every table. After a scan, the validator compares the rows that the
 //! source's binlog names.
 
+use std::collections::BTreeMap;
+
 use dm_model::{Location, TableName, UnixMillis, error::Report};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Budget, Cascade, DifferenceState, LeftoverSummary, Leftovers, Mode, OtherWriter, Postponed,
-    RowKey, TargetPosition, TargetWatch,
+    Budget, Cascade, ColumnChange, DifferenceState, LeftoverSummary, Leftovers, Mode, OtherWriter,
+    Postponed, RowKey, TargetPosition, TargetWatch,
 };
 
 /// Begins the note of a table in which the target may have more rows than the source.
@@ -130,6 +132,12 @@ pub struct TableCounts {
     pub n_compared: u64,
     pub n_different: u64,
     pub n_not_compared: u64,
+    /// The tables with [changed columns](TableStatus::changed_columns), in any state.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub n_with_changed_columns: u64,
+    /// The compared tables with a [miscomputed](ColumnChange::Miscomputed) column.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub n_miscomputed: u64,
 }
 
 /// The result for one source table.
@@ -182,6 +190,9 @@ pub struct TableStatus {
     /// Set if that scan counts the extra rows, and does not report them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leftovers: Option<Leftovers>,
+    /// The columns whose values change in the target, by name. They outlast a scan.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub changed_columns: BTreeMap<String, ColumnChange>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -246,7 +257,10 @@ impl Status {
         {
             return Verdict::Different;
         }
-        self.gap(end).map_or(Verdict::Valid, Verdict::Incomplete)
+
+        let is_miscomputed = self.tables.is_some_and(|tables| tables.n_miscomputed > 0);
+        let gap = self.gap(end).or(is_miscomputed.then_some(Gap::TablesNotCompared));
+        gap.map_or(Verdict::Valid, Verdict::Incomplete)
     }
 }
 
@@ -293,7 +307,14 @@ impl TableStatus {
             cascaded_at: None,
             basis: None,
             leftovers: None,
+            changed_columns: BTreeMap::new(),
         }
+    }
+
+    /// The names of its [miscomputed](ColumnChange::Miscomputed) columns.
+    pub fn miscomputed(&self) -> impl Iterator<Item = &String> {
+        let columns = self.changed_columns.iter();
+        columns.filter(|(_, change)| **change == ColumnChange::Miscomputed).map(|(name, _)| name)
     }
 
     /// The state for verdicts. A [provisional](Leftovers::is_provisional) result counts as pending.
@@ -316,4 +337,8 @@ impl TableStatus {
     pub fn is_outdated(&self) -> bool {
         self.state == TableState::Compared && self.other_writer.is_some()
     }
+}
+
+fn is_zero(count: &u64) -> bool {
+    *count == 0
 }

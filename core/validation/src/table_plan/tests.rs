@@ -45,6 +45,35 @@ fn columns_that_are_not_compared_are_listed() {
 }
 
 #[test]
+fn deterministic_virtual_columns_are_compared_on_request() {
+    let columns = "a INT, user INT, v INT AS (a + `user`), w INT AS (unix_timestamp(a)), \
+        known INT AS (a), t INT AS (unix_timestamp()), r INT AS (rand()), via INT AS (`r` + 1), \
+        var INT AS (@@server_id)";
+    let plan = plan(columns, columns).with_virtual_columns(|name| name != "known");
+    assert_eq!(plan.virtual_columns, ["v", "w"]);
+    assert_eq!(plan.ignored_columns, ["known", "t", "r", "via", "var"]);
+    assert_eq!(plan.key_columns().collect::<Vec<_>>(), ["a", "user"]);
+}
+
+#[test]
+fn a_column_is_miscomputed_only_if_the_stored_ones_are_equal() {
+    let columns = "id INT PRIMARY KEY, a INT, v TEXT AS (a)";
+    let plan = plan(columns, columns).with_virtual_columns(|_| true);
+    let miscomputed = |in_target: &str| {
+        let source = row(&plan, "1,2,1.10");
+        let mut seen = crate::rule::Observation::default();
+        seen.source.add(&source);
+        seen.target.add(&row(&plan, in_target));
+
+        let table = &plan.target.side.name;
+        plan.miscomputed(&seen.to_difference(&plan, table, source.key(), dm_model::UnixMillis(0)))
+    };
+
+    assert_eq!(miscomputed("1,2,1.1"), Some(vec!["v".to_owned()]));
+    assert_eq!(miscomputed("1,3,1.1"), None);
+}
+
+#[test]
 fn hostile_values_are_quoted() {
     let plan = plan("a INT, b CHAR(9), c JSON", "a INT, b CHAR(9), c JSON");
     let keys = ["1) OR (1,\\',1", "NULL,x,1"].map(|text| row(&plan, text).key().to_vec());

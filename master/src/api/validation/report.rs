@@ -191,6 +191,9 @@ fn judge(table: &TableStatus, counts: DifferenceCounts) -> (Verdict, ReportedSta
         TableState::NotCompared(_) => {
             (Verdict::Incomplete(Gap::TablesNotCompared), ReportedState::NotCompared)
         }
+        TableState::Compared if table.miscomputed().next().is_some() => {
+            (Verdict::Incomplete(Gap::TablesNotCompared), ReportedState::NotCompared)
+        }
         TableState::Compared if counts.n_ignored > 0 => (Verdict::Valid, ReportedState::Accepted),
         TableState::Compared => (Verdict::Valid, ReportedState::Equal),
     }

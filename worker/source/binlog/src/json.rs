@@ -9,10 +9,13 @@
 
 mod difference;
 mod node;
+mod sql_types;
 mod text;
 mod tree;
 
 pub use difference::apply_differences;
+pub(crate) use sql_types::differences_have_sql_types;
+pub use sql_types::has_sql_types;
 pub use text::write_double;
 
 use crate::Error;

@@ -12,6 +12,7 @@ use tokio::time::timeout;
 use super::{CHUNK_BYTES, CHUNK_ROWS, ancestors, notes};
 use crate::{
     catalog::{Comparison, Entry},
+    compare::virtual_columns,
     context::Checkout,
     error::{Error, Result},
     job::{EqualTable, Event, Job},
@@ -87,8 +88,14 @@ async fn plan(checkout: &mut Checkout<'_>, entries: &[Arc<Entry>]) -> Result<Vec
                 .ok()
         },
     );
+    let matched: Vec<_> = planned.filter(|it| it.plan.unmatched_columns.is_empty()).collect();
 
-    Ok(planned.filter(|it| it.plan.unmatched_columns.is_empty()).collect())
+    let mut comparisons = Vec::new();
+    for comparison in matched {
+        comparisons.push(virtual_columns::add(checkout, comparison).await?);
+    }
+
+    Ok(comparisons)
 }
 
 async fn sums(server: &mut Connection, readers: Vec<&Reader>) -> Result<Vec<Option<Found>>> {

@@ -14,7 +14,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use dm_model::{TableName, error::Chain, stage::progress::Amount};
 use dm_store::validation::Selection;
-use dm_validation::record::{DifferenceState, TableState};
+use dm_validation::record::{ColumnChange, DifferenceState, TableState};
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
@@ -73,6 +73,7 @@ impl Session<'_> {
                     self.finish(&table, state, Vec::new());
                 }
             }
+            Event::Columns { table, columns, change } => self.on_columns(&table, columns, change),
             // Stored differences no longer apply, for example because the rows are equal now.
             Event::Resolved(ids, _) if ids.is_empty() => {}
             Event::Resolved(ids, note) => {
@@ -132,6 +133,7 @@ impl Session<'_> {
                     .into_iter()
                     .for_each(|name| self.table_results.reset(name));
                 self.jobs.stop_scans(|name| ddl.may_change(name));
+                self.forget_miscomputed(|name| ddl.may_change(name));
                 self.is_listed &= matches!(ddl, Ddl::Redefined(_));
             }
             Event::CatalogWanted(reply) => {
@@ -183,6 +185,27 @@ impl Session<'_> {
             .collect();
         self.reset(|name| affected.contains(name));
         self.is_listed = false;
+    }
+
+    /// Records the columns whose values change in the target. After a new miscomputed one, the
+    /// table is scanned again without it.
+    fn on_columns(&mut self, table: &TableName, columns: Vec<String>, change: ColumnChange) {
+        for column in columns {
+            if !self.table_results.note_column(table, column.clone(), change) {
+                continue;
+            }
+
+            warn!(
+                %table,
+                %column,
+                ?change,
+                "the values of a column change in the target; see `dmctl cutover --dry-run`"
+            );
+            if change == ColumnChange::Miscomputed {
+                self.context.set_miscomputed(&self.table_results);
+                self.reset(|name| name == table);
+            }
+        }
     }
 
     /// Records a table's result, stops its scan, and answers the requests that wait for it.

@@ -13,12 +13,14 @@ use super::{
 };
 use crate::{Error, cursor::Cursor, json, table_map::ColumnType, value::Value};
 
-/// Reads the after image; values given as differences come out as whole texts.
+/// Reads the after image; values given as differences come out as whole texts. Those texts no
+/// longer show SQL types, so `typed` gets the columns whose differences have any.
 pub(super) fn read_after_image<'r>(
     plan: &DecodePlan,
     cursor: &mut Cursor<'r>,
     before: &[Value<'r>],
     after: &mut Vec<Value<'r>>,
+    typed: &mut Vec<usize>,
     limit: u64,
 ) -> Result<(), Error> {
     const PARTIAL_JSON: u64 = 1;
@@ -56,6 +58,9 @@ pub(super) fn read_after_image<'r>(
             match before.get(index) {
                 Some(Value::Json(document)) if differences.is_empty() => Value::Json(document),
                 Some(Value::Json(document)) => {
+                    if !typed.contains(&index) && json::differences_have_sql_types(differences)? {
+                        typed.push(index);
+                    }
                     Value::OwnedJsonText(json::apply_differences(document, differences)?)
                 }
                 _ => return Err(Error::JsonDiff { reason: "the before image has no JSON value" }),

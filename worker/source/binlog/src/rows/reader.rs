@@ -20,6 +20,7 @@ pub struct RowReader<'r> {
     unpacked_bytes: u64,
     /// Which columns the old and the new image have; `None` for all.
     partial: [Option<Present<'r>>; 2],
+    typed_by_differences: Vec<usize>,
 }
 
 impl<'r> RowReader<'r> {
@@ -37,6 +38,7 @@ impl<'r> RowReader<'r> {
             cursor: Cursor::new(data),
             unpacked_bytes,
             partial: [None, None],
+            typed_by_differences: Vec::new(),
         }
     }
 
@@ -70,6 +72,7 @@ impl<'r> RowReader<'r> {
                         &mut self.cursor,
                         before,
                         after,
+                        &mut self.typed_by_differences,
                         self.unpacked_bytes,
                     )?;
                 } else {
@@ -84,6 +87,12 @@ impl<'r> RowReader<'r> {
         }
 
         Ok(true)
+    }
+
+    /// The indexes of the JSON columns into which a partial update among the rows read so far has
+    /// put [SQL types](crate::json::has_sql_types). Its after image is a text, which hides them.
+    pub fn typed_by_differences(&self) -> &[usize] {
+        &self.typed_by_differences
     }
 
     /// Bytes of the rows not read yet.
