@@ -148,7 +148,11 @@ pub async fn review(
         Box::pin(statistics::review(migration, inventory))
     )?;
     let (fingerprint, objects, accounts) = of_objects;
-    let Schema { item: mut schema, repairs, collations } = of_tables;
+    let Schema { item: mut schema, repairs, collations, affected } = of_tables;
+    if recorded.is_complete && !affected.is_empty() {
+        let sql = settings::application_sql(Vec::new(), &objects.in_sources, recorded);
+        affected.discount_unused(&mut schema, &sql);
+    }
     schema.findings.splice(..0, shard_column::review(migration, inventory, &recorded.digests));
 
     let settings =

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dm_cutover_machine::rollback::Method;
 use dm_cutover_rules::writes::Scope;
 use dm_ddl::{SqlMode, table::parse_create};
 use dm_model::TableName;
@@ -27,12 +28,16 @@ pub struct Inventory {
     pub copies: Vec<(TableName, InventoryTable)>,
     /// Tables in the same schemas of the target that have no source table.
     pub foreign_tables: Vec<TableName>,
+    /// The source tables that the task excludes, each with the index of its source, by the key of
+    /// the name that it would have in the target.
+    pub(crate) excluded: BTreeMap<TableName, Vec<(usize, TableName)>>,
     /// Sequences that both sides have.
     pub sequences: Vec<Sequence>,
     /// Sequences and packages that the target lacks. Unlike views and stored programs, they are not
     /// in the SQL script that the checklist generates.
     pub unscripted_objects: Vec<String>,
-    /// Source tables that are named like the temporary tables of gh-ost or pt-online-schema-change.
+    /// Source tables that are left out because they are named like the temporary tables of gh-ost
+    /// or pt-online-schema-change.
     pub tool_tables: Vec<TableName>,
     /// The source columns that `ignore-columns` leaves out, with their tables.
     pub ignored_columns: BTreeSet<String>,
@@ -84,7 +89,24 @@ impl Inventory {
 
         for (source_idx, source) in migration.sources.iter().enumerate() {
             let mut server = source.connect().await?;
-            inventory.add_tables(source_idx, source, &mut server).await?;
+            let listed = server.table_names().await?.into_iter().filter(|entry| entry.is_table());
+            let names: Vec<_> = listed.map(|entry| entry.name).collect();
+
+            let is_left_out = |name| source.has_table(name) && source.kind(name) != TableKind::Real;
+            if names.iter().any(is_left_out) {
+                if migration.options.rollback == Some(Method::Compare) {
+                    let listed = target.table_names().await?;
+                    let keys: BTreeSet<_> =
+                        listed.iter().map(|it| inventory.key(&it.name)).collect();
+                    source.choose_real_tables(&names, |name| {
+                        route(source, name).is_ok_and(|to| keys.contains(&inventory.key(&to.table)))
+                    });
+                } else {
+                    source.recall_real_tables().await?;
+                }
+            }
+
+            inventory.add_tables(source_idx, source, &mut server, names).await?;
             inventory.add_objects(source_idx, source, &mut server, &objects).await?;
         }
 
@@ -113,12 +135,18 @@ impl Inventory {
         source_idx: usize,
         source: &Source,
         server: &mut Inspector,
+        names: Vec<TableName>,
     ) -> Result<()> {
-        let listed = server.table_names().await?.into_iter().filter(|entry| entry.is_table());
-        let (real, of_tools): (Vec<_>, Vec<_>) = listed
-            .map(|entry| entry.name)
-            .filter(|name| source.has_table(name))
-            .partition(|name| source.kind(name) == TableKind::Real);
+        let (selected, excluded): (Vec<_>, Vec<_>) =
+            names.into_iter().partition(|name| source.has_table(name));
+        for name in excluded.into_iter().filter(|name| source.has_schema(&name.schema)) {
+            if let Ok(RouteTarget { table, .. }) = route(source, &name) {
+                self.excluded.entry(self.key(&table)).or_default().push((source_idx, name));
+            }
+        }
+
+        let (real, of_tools): (Vec<_>, Vec<_>) =
+            selected.into_iter().partition(|name| source.kind(name) == TableKind::Real);
         self.tool_tables.extend(of_tools);
 
         for (own_name, create_sql) in definitions(server, real).await? {

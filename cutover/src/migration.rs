@@ -17,6 +17,8 @@ use dm_rules::{
     pattern::Wildcard,
     row_omission::{RowOmission, RowRules},
 };
+use dm_store::fence::task_fact;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::{Address, Blockers, Side, tidb::Cluster, wait::Wait};
@@ -52,7 +54,8 @@ pub struct Source {
     /// In the part of a rollback for one of several former sources, the objects that do not return
     /// to that server, although the rules may cover them. Otherwise empty.
     pub(crate) left_out: Arc<BTreeSet<destinations::Object>>,
-    online_ddl: Option<OnlineDdl>,
+    /// Its duplicates share the patterns, so that [`Self::recall_real_tables`] applies to all.
+    online_ddl: Arc<Mutex<Option<OnlineDdl>>>,
 }
 
 /// One of several sources of the cutover that a rollback takes back.
@@ -172,15 +175,9 @@ impl Migration {
 
 impl Source {
     fn new(config: SubtaskConfig) -> Result<Self, dm_config::Error> {
-        let patterns = &config.online_ddl;
-
-        // The patterns were checked when the task file was read.
-        let online_ddl =
-            OnlineDdl::compile(&patterns.shadow_table_rules, &patterns.trash_table_rules).ok();
-
         Ok(Self {
             rules: config.rules()?,
-            online_ddl: if patterns.enabled { online_ddl } else { None },
+            online_ddl: Arc::new(Mutex::new(config.tool_patterns())),
             own_locks: Vec::new(),
             target_only_accounts: Vec::new(),
             tidb: Cluster::new(&config.from),
@@ -197,7 +194,7 @@ impl Source {
             target_only_accounts: self.target_only_accounts.clone(),
             tidb: Cluster::new(&self.config.from),
             left_out: Arc::clone(&self.left_out),
-            online_ddl: self.online_ddl.clone(),
+            online_ddl: Arc::clone(&self.online_ddl),
         }
     }
 
@@ -241,9 +238,31 @@ impl Source {
         omission.is_some_and(|kind| kind != RowOmission::RefusedEvent)
     }
 
-    /// Whether the table belongs to an online schema change.
+    /// Whether the table belongs to an online schema change. Only its name counts until
+    /// [`recall_real_tables`](Self::recall_real_tables) has run.
     pub fn kind(&self, table: &TableName) -> TableKind {
-        self.online_ddl.as_ref().map_or(TableKind::Real, |patterns| patterns.kind(&table.table))
+        self.online_ddl.lock().as_ref().map_or(TableKind::Real, |tools| tools.kind_of(table))
+    }
+
+    /// Reads from the target which tables the subtask migrates in spite of their names.
+    pub(crate) async fn recall_real_tables(&self) -> dm_mysql::Result<()> {
+        let mut config = self.config.clone();
+        Box::pin(task_fact::recall_real_tables(&mut config)).await?;
+        *self.online_ddl.lock() = config.tool_patterns();
+        Ok(())
+    }
+
+    /// The same for a subtask that never runs: chooses them from `all` tables of the server. Only
+    /// those count that the target has too.
+    pub(crate) fn choose_real_tables(
+        &self,
+        all: &[TableName],
+        is_in_target: impl Fn(&TableName) -> bool,
+    ) {
+        let mut config = self.config.clone();
+        config.choose_real_tables(all, &self.rules.block_allow);
+        config.real_tables.retain(is_in_target);
+        *self.online_ddl.lock() = config.tool_patterns();
     }
 
     /// # Errors

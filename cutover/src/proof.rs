@@ -14,6 +14,7 @@
 //! current result without a difference.
 
 mod cascades;
+mod columns;
 mod copies;
 pub(crate) mod counters;
 mod data;

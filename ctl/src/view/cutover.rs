@@ -71,6 +71,7 @@ impl Page {
             tables(&response.tables),
             self.repair_plan(response.repair_plan.as_ref()),
             list("Files", paths),
+            self.acceptance(&checklist.items),
             verdict,
         ])
     }
@@ -110,6 +111,7 @@ impl Page {
             super::members::proxies(&status.proxies),
             list("Files", paths),
             section("Findings", findings),
+            self.acceptance(&checklist.items),
             section("Outstanding commands", self.outstanding(status, commands)),
             section("Next steps", advice),
             colour(self.prose(0, &status.summary)),
@@ -123,6 +125,25 @@ impl Page {
         )
         .trim_end()
         .to_owned()
+    }
+
+    /// The one command that accepts the open findings of all items. It is empty if only one item
+    /// has any, because that item shows its own.
+    fn acceptance(&self, items: &[CutoverItem]) -> String {
+        let open: Vec<_> = items.iter().filter(|item| !item.accept_command.is_empty()).collect();
+        let [first, others @ ..] = open.as_slice() else { return String::new() };
+        if others.is_empty() {
+            return String::new();
+        }
+
+        let ids: Vec<_> = others.iter().flat_map(|item| item.open_ids()).collect();
+        let n_open = first.open_ids().len() + ids.len();
+        let text = format!(
+            "Fix what you can. If the application tolerates all {n_open} findings, accept them:"
+        );
+
+        let command = self.commands(2, &format!("{},{}", first.accept_command, ids.join(",")));
+        [self.prose(0, &text)].into_iter().chain(command).collect::<Vec<_>>().join("\n")
     }
 
     fn item(&self, item: &CutoverItem) -> String {

@@ -16,7 +16,7 @@ mod shown;
 #[cfg(test)]
 mod tests;
 
-use dm_model::TableName;
+use dm_model::{TableName, human::list, quoting::quote_identifier};
 
 pub use self::shown::ShownTable;
 use crate::tokens::Dialects;
@@ -57,6 +57,7 @@ pub fn differences(shards: &[Shard], target: &ShownTable) -> Vec<SchemaDifferenc
             columns::losses(shard, target, order),
             keys::losses(shard, target),
             options(shard, target),
+            numbering(shard, target).into_iter().collect(),
         ]
         .concat()
         {
@@ -97,4 +98,24 @@ fn options(shard: &Shard, target: &ShownTable) -> Vec<SchemaDifference> {
         .filter(|it| it.1)
         .map(|(text, _)| SchemaDifference { text: text.to_owned(), repair: Vec::new() })
         .collect()
+}
+
+/// The difference if AUTO_INCREMENT does not count within the same groups of rows.
+fn numbering(shard: &Shard, target: &ShownTable) -> Option<SchemaDifference> {
+    let (column, own) = shard.table.counted_groups()?;
+    let (_, other) = target.counted_groups()?;
+    let describe = |groups: &[String]| match groups {
+        [] => "across the whole table".to_owned(),
+        _ => format!("from 1 for each {}", list(groups.iter().map(|it| quote_identifier(it)))),
+    };
+
+    (own != other).then(|| SchemaDifference {
+        text: format!(
+            "numbers {} {} instead of {}, so new rows get other numbers",
+            quote_identifier(column),
+            describe(&other),
+            describe(&own)
+        ),
+        repair: Vec::new(),
+    })
 }

@@ -67,6 +67,22 @@ impl SettingDifference {
         let variable = variable.to_owned();
         Self { variable, used: Use::Always, values: None, text: text.into(), assignment }
     }
+
+    /// What the application would see, as a clause. `None` if `text` says it.
+    pub fn consequence(&self) -> Option<&'static str> {
+        Some(match self.variable.as_str() {
+            "time_zone" => "NOW() and TIMESTAMP columns would show other times",
+            "sql_mode" => "statements may fail, or store and return other values",
+            "collation_connection" | "collation_server" => {
+                "strings may compare and sort differently, or fail with error 1267"
+            }
+            "init_connect" => "new sessions would begin with other settings",
+            "max_connections" => "connections may be refused",
+            "lower_case_table_names" => "a table may not be found, or its name may change case",
+            "explicit_defaults_for_timestamp" => "writing NULL there would fail",
+            name => return variables::consequence(name),
+        })
+    }
 }
 
 /// What the migration shows about the settings on which the application depends.
@@ -421,6 +437,14 @@ mod tests {
             assert_eq!(uses(sql, true), [], "{sql}");
             assert_eq!(uses(sql, false), vec![Use::Undetermined; 3], "{sql}");
         }
+    }
+
+    #[test]
+    fn only_a_complete_recording_shows_that_a_table_is_unused() {
+        let statements = ["SELECT * FROM `Orders`"];
+        let complete = ApplicationSql::new(&statements, true);
+        assert!(complete.may_use_table("orders") && !complete.may_use_table("users"));
+        assert!(ApplicationSql::new(&statements, false).may_use_table("users"));
     }
 
     #[test]

@@ -14,7 +14,10 @@ pub(crate) enum ChecklistProblem {
     Schema { differences: String },
     #[error("in the target, {differences}")]
     SchemaBeyondRepair { differences: String },
-    #[error("the target compares and sorts by {to} instead of {from}: {columns}")]
+    #[error(
+        "the target compares and sorts by {to} instead of {from}, so queries may find other rows, \
+         or return them in another order: {columns}"
+    )]
     OtherCollation { from: String, to: String, columns: String },
     #[error(
         "these JSON columns are LONGTEXT in the target, so drivers such as mysql2 will return \
@@ -39,7 +42,7 @@ pub(crate) enum ChecklistProblem {
     CachedIdsOverflow { tables: String },
     #[error(
         "TiDB skips thousands of IDs at each restart, which can overflow the AUTO_INCREMENT \
-         column of {tables}"
+         column of {tables}, so that INSERTs fail"
     )]
     FewIds { tables: String },
     #[error("cannot compare the definitions of {tables}")]
@@ -168,12 +171,14 @@ impl Coded for ChecklistProblem {
             Self::OtherCollation { .. } => (
                 61567,
                 "Accents, trailing spaces and the sort order may count differently. \
-                 The item Statements names queries whose answers change.",
+                 The item Statements names recorded queries whose answers change. \
+                 If the application tolerates that, accept this finding.",
             ),
             Self::JsonAsText { .. } => (
                 61953,
                 "If the application expects its driver to return objects, \
-                 let it parse strings too, or change these columns to JSON in the target.",
+                 let it parse strings too, or change these columns to JSON in the target. \
+                 Otherwise accept this finding.",
             ),
             Self::ShardColumn { .. } => (
                 61568,
@@ -186,7 +191,7 @@ impl Coded for ChecklistProblem {
                 62380,
                 "Add `TABLE=mysql` to the task's `table-ids`, and run `table copy` for the table. \
                  If the application does not depend on the order of IDs, \
-                 add `TABLE=cached` instead.",
+                 accept this finding.",
             ),
             Self::CachedIdsOverflow { .. } => (
                 62381,
@@ -196,7 +201,7 @@ impl Coded for ChecklistProblem {
             Self::FewIds { .. } => (
                 62382,
                 "If the application inserts into these tables, widen the column in the source, \
-                 together with the columns that refer to it.",
+                 together with the columns that refer to it. Otherwise accept this finding.",
             ),
             Self::UnparsedTables { .. } => {
                 (61542, "Compare SHOW CREATE TABLE in both servers yourself.")

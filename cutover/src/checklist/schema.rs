@@ -9,12 +9,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_config::db::DbConfig;
-use dm_cutover_machine::checklist::{Finding, Item, Severity, Topic};
+use dm_cutover_machine::checklist::{Finding, FindingId, Item, Severity, Topic};
 use dm_cutover_rules::{
     Dialects,
     counter::{Cache, has_few_ids},
     schema::{self, SchemaDifference, Shard, ShownTable},
     script::Section,
+    settings::ApplicationSql,
 };
 use dm_ddl::{Capabilities, CollationPolicy};
 use dm_model::{
@@ -43,7 +44,16 @@ pub(crate) struct Schema {
     pub(crate) repairs: Vec<Section>,
     /// The collation of each text column: in its source, and in the target.
     pub(crate) collations: BTreeSet<(String, String)>,
+    pub(crate) affected: Affected,
 }
+
+/// The findings that matter only if the application uses certain tables, each with the unqualified
+/// names of those tables in the sources.
+#[derive(Default)]
+pub(crate) struct Affected(BTreeMap<FindingId, BTreeSet<String>>);
+
+/// The target's tables or columns that have a difference, by their names in a finding.
+type Subjects<'a> = BTreeMap<String, &'a TargetTable>;
 
 struct Comparison<'a> {
     migration: &'a Migration,
@@ -53,9 +63,9 @@ struct Comparison<'a> {
     collations: BTreeSet<(String, String)>,
     /// The columns whose collation has other rules in the target, by their collation in the source
     /// and there.
-    substituted: BTreeMap<(String, String), BTreeSet<String>>,
+    substituted: BTreeMap<(String, String), Subjects<'a>>,
     /// The JSON columns of MariaDB that the target reports to drivers as text.
-    json_texts: BTreeSet<String>,
+    json_texts: Subjects<'a>,
 }
 
 /// Whether a source table is also translated to the definition that DM would create in the target.
@@ -185,19 +195,17 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
         );
     }
 
-    findings.extend(comparison.substituted.into_iter().map(|((from, to), columns)| {
-        ChecklistProblem::OtherCollation { from, to, columns: short_list(columns) }
-            .finding(Severity::Warning)
-    }));
-
-    if !comparison.json_texts.is_empty() {
-        let columns = short_list(&comparison.json_texts);
-        findings.push(ChecklistProblem::JsonAsText { columns }.finding(Severity::Warning));
+    let mut affected = Affected::default();
+    for ((from, to), columns) in comparison.substituted {
+        let problem = |columns| ChecklistProblem::OtherCollation { from, to, columns };
+        findings.extend(affected.finding(migration, &columns, problem));
     }
 
+    let problem = |columns| ChecklistProblem::JsonAsText { columns };
+    findings.extend(affected.finding(migration, &comparison.json_texts, problem));
+
     if comparison.target.product == Product::TiDb {
-        findings.extend(cached_ids(migration, inventory));
-        findings.extend(few_ids(migration, inventory));
+        findings.extend(ids_in_tidb(migration, inventory, &mut affected));
     }
 
     let mut summary =
@@ -215,12 +223,57 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
             .with_evidence(format!("{n_compared} of {}", plural(inventory.tables.len(), "table")));
     }
 
-    Ok(Schema { item, repairs, collations: comparison.collations })
+    Ok(Schema { item, repairs, collations: comparison.collations, affected })
 }
 
-/// The findings for tables of TiDB that have an ID cache. One that the task has asked for counts
-/// only if it overflows.
-fn cached_ids(migration: &Migration, inventory: &Inventory) -> Vec<Finding> {
+impl Affected {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Turns the findings of `item` into warnings if `sql` shows that their tables are unused.
+    pub(crate) fn discount_unused(&self, item: &mut Item, sql: &ApplicationSql<'_>) {
+        for finding in &mut item.findings {
+            let tables = finding.id.as_ref().and_then(|id| self.0.get(id));
+            if tables.is_some_and(|names| !names.iter().any(|name| sql.may_use_table(name))) {
+                (finding.severity, finding.id) = (Severity::Warning, None);
+                "No recorded statement, view or stored program uses these tables. Change nothing, \
+                 unless a job that was not recorded does."
+                    .clone_into(&mut finding.fix);
+            }
+        }
+    }
+
+    /// The finding about `subjects`, if there are any. `problem` gets their shortened list.
+    fn finding(
+        &mut self,
+        migration: &Migration,
+        subjects: &Subjects<'_>,
+        problem: impl FnOnce(String) -> ChecklistProblem,
+    ) -> Option<Finding> {
+        if subjects.is_empty() {
+            return None;
+        }
+
+        let finding =
+            problem(short_list(subjects.keys())).finding(migration.options.difference_severity());
+        let text = finding.text.clone();
+        let finding = finding.about(subjects.keys().chain([&text]));
+
+        let shards = subjects.values().flat_map(|table| &table.shards);
+        let names = shards.map(|shard| shard.name.table.clone()).collect();
+        self.0.extend(finding.id.clone().map(|id| (id, names)));
+        Some(finding)
+    }
+}
+
+/// The findings for tables of TiDB that have an ID cache, or whose AUTO_INCREMENT column a few
+/// restarts would overflow. A cache that the task has asked for counts only if it overflows.
+fn ids_in_tidb(
+    migration: &Migration,
+    inventory: &Inventory,
+    affected: &mut Affected,
+) -> Vec<Finding> {
     let is_chosen = |shard: &InventoryTable| {
         let source = migration.sources.get(shard.source_idx);
         source.is_some_and(|source| {
@@ -228,13 +281,20 @@ fn cached_ids(migration: &Migration, inventory: &Inventory) -> Vec<Finding> {
         })
     };
 
-    let mut skipping = Vec::new();
+    let mut skipping = Subjects::new();
+    let mut narrow = Subjects::new();
     let mut overflowing = Vec::new();
     for table in inventory.tables.values().filter(|table| !migration.skips(&table.name)) {
         match table.create_sql.as_deref().and_then(Cache::of) {
             Some(Cache::Overflows) => overflowing.push(&table.name),
-            Some(Cache::Skips) if !table.shards.iter().any(is_chosen) => skipping.push(&table.name),
+            Some(Cache::Skips) if !table.shards.iter().any(is_chosen) => {
+                skipping.insert(table.name.to_string(), table);
+            }
             Some(Cache::Skips) | None => {}
+        }
+
+        if table.create_sql.as_deref().is_some_and(has_few_ids) {
+            narrow.insert(table.name.to_string(), table);
         }
     }
 
@@ -244,22 +304,12 @@ fn cached_ids(migration: &Migration, inventory: &Inventory) -> Vec<Finding> {
         findings.push(problem.blocks([]).about(&overflowing));
     }
 
-    if !skipping.is_empty() {
-        findings.push(
-            ChecklistProblem::CachedIds { tables: short_list(skipping) }.finding(Severity::Warning),
-        );
-    }
-
+    findings.extend(
+        affected.finding(migration, &skipping, |tables| ChecklistProblem::CachedIds { tables }),
+    );
     findings
-}
-
-/// The warning for tables of TiDB whose AUTO_INCREMENT column a few restarts would overflow.
-fn few_ids(migration: &Migration, inventory: &Inventory) -> Option<Finding> {
-    let tables = inventory.tables.values().filter(|table| !migration.skips(&table.name));
-    let narrow = tables.filter(|table| table.create_sql.as_deref().is_some_and(has_few_ids));
-    let names: Vec<_> = narrow.map(|table| &table.name).collect();
-    (!names.is_empty())
-        .then(|| ChecklistProblem::FewIds { tables: short_list(&names) }.finding(Severity::Warning))
+        .extend(affected.finding(migration, &narrow, |tables| ChecklistProblem::FewIds { tables }));
+    findings
 }
 
 impl<'a> Comparison<'a> {
@@ -280,7 +330,7 @@ impl<'a> Comparison<'a> {
     /// `None` if a source table cannot be parsed.
     fn differences(
         &mut self,
-        table: &TargetTable,
+        table: &'a TargetTable,
         target: &ShownTable,
     ) -> Option<Vec<SchemaDifference>> {
         let shards = self.shards(table, Translation::Skipped)?;
@@ -290,16 +340,16 @@ impl<'a> Comparison<'a> {
                 from.ends_with("_ci") == to.ends_with("_ci") && !from.ends_with("_bin");
             if keeps_case && !has_same_rules(&from, &to) && !is_return(self.migration) {
                 let name = format!("{}.{}", table.name, quote_identifier(column));
-                self.substituted.entry((from.clone(), to.clone())).or_default().insert(name);
+                self.substituted.entry((from.clone(), to.clone())).or_default().insert(name, table);
             }
             self.collations.insert((from, to));
         }
 
         if self.target.product != Product::MariaDb {
             let columns = shards.iter().flat_map(|shard| shard.table.json_texts(target));
-            self.json_texts.extend(
-                columns.map(|column| format!("{}.{}", table.name, quote_identifier(column))),
-            );
+            let names =
+                columns.map(|column| format!("{}.{}", table.name, quote_identifier(column)));
+            self.json_texts.extend(names.map(|name| (name, table)));
         }
 
         // Most tables are equal, and a translation costs more than the comparison.

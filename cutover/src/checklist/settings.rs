@@ -1,10 +1,9 @@
 //! The checklist item Settings: compares the global variables and the behaviour of new connections
 //! between the sources and the target, and reports the differences.
 //!
-//! A difference blocks the cutover only if it always matters (`Use::Always`), or if the
-//! application's SQL depends on it (`Use::By`). That SQL is the recorded statements, and the
-//! definitions of tables, views and stored programs. A *probe* here is an SQL condition whose
-//! result shows how a server behaves.
+//! A difference blocks the cutover unless the application's SQL is known completely, and does not
+//! depend on it. That SQL is the recorded statements, and the definitions of tables, views and
+//! stored programs. A *probe* here is an SQL condition whose result shows how a server behaves.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,7 +16,7 @@ use dm_cutover_rules::{
     settings::{ApplicationSql, SettingDifference, Settings, TIME_ZONE_TABLES, Usage, Use},
 };
 use dm_model::{
-    Product,
+    Product, TableName,
     error::{Class, Code, Coded, Level, Scope},
     human::first_of,
     quoting::definition_literal,
@@ -25,7 +24,7 @@ use dm_model::{
 use dm_mysql::{ServerFacts, inspector::Inspector};
 
 use crate::{
-    Inventory, Migration, Result, Side,
+    Inventory, InventoryTable, Migration, Result, Side,
     checklist::{client_command, is_return, problem::ChecklistProblem},
 };
 
@@ -45,6 +44,8 @@ pub struct Recorded<'a> {
     pub digests: Vec<String>,
     /// There are statements, and the recording has no gaps.
     pub is_complete: bool,
+    /// The target has been asked about at least one of them.
+    pub is_checked: bool,
     /// The variables that all its sessions set by themselves.
     pub own_variables: Vec<&'a str>,
 }
@@ -54,11 +55,21 @@ pub struct Recorded<'a> {
 enum SettingNote {
     #[error("in {side}, {difference}, but all recorded sessions set it by themselves")]
     SetBySessions { side: Side, difference: String },
-    #[error("the server changes from {from} to {to}, {consequences}")]
-    OtherProduct { from: Product, to: Product, consequences: String },
+    #[error(
+        "the server changes from {from} to {to}, and drivers choose their SQL when they connect"
+    )]
+    OtherProduct { from: Product, to: Product },
+    #[error(
+        "the server changes from {from} to {to}, and none of the application's statements was \
+         tried there, so any of them may fail or give another result"
+    )]
+    Untried { from: Product, to: Product },
     #[error("in {side}, {difference}")]
     TimeZones { side: Side, difference: String },
-    #[error("in {side}, variables differ whose effect DM does not know: {names}")]
+    #[error(
+        "in {side}, variables differ whose effect DM does not know, so statements may behave \
+         differently: {names}"
+    )]
     Unknown { side: Side, names: String },
     #[error("in {side}, {difference}; DM cannot determine whether the application depends on it")]
     Undetermined { side: Side, difference: String },
@@ -77,15 +88,25 @@ impl Coded for SettingNote {
                 "Restart the application after the switch, also behind a proxy. Frameworks such as \
                  Django and SQLAlchemy detect the server once, and keep using its dialect.",
             ),
+            Self::Untried { .. } => (
+                63620,
+                "Let the application run through dm-proxy, or record it for \
+                 `dmctl check-statements TASK --log FILE`. If you have tested it with the target's \
+                 product, accept this finding.",
+            ),
             Self::TimeZones { .. } => {
                 (61722, "Load the time zone tables: run the command on that server's host.")
             }
-            Self::Unknown { .. } => {
-                (61723, "Compare them with SHOW GLOBAL VARIABLES on both servers.")
-            }
-            Self::Undetermined { .. } => {
-                (61724, "Record the application for `dmctl check-statements TASK --log FILE`.")
-            }
+            Self::Unknown { .. } => (
+                61723,
+                "Compare them with SHOW GLOBAL VARIABLES on both servers. Align those on which the \
+                 application depends, and accept this finding for the others.",
+            ),
+            Self::Undetermined { .. } => (
+                61724,
+                "Record the application for `dmctl check-statements TASK --log FILE`. If it does \
+                 not depend on this, accept this finding.",
+            ),
         };
 
         Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
@@ -103,7 +124,7 @@ pub(crate) async fn review(
 ) -> Result<Item> {
     let mut shards = inventory.tables.values().flat_map(|table| &table.shards);
     let usage = Usage {
-        sql: application_sql(inventory, objects, recorded),
+        sql: application_sql(inventory.source_tables(), objects, recorded),
         collations,
         has_capitals: shards.any(|it| it.name.to_string().contains(char::is_uppercase)),
         is_merged: migration.sources.len() > 1,
@@ -139,45 +160,39 @@ pub(crate) async fn review(
         differences.iter_mut().for_each(|difference| difference.used = Use::Always);
     }
 
-    // A difference gets no finding of its own if it may follow from the change of product, has no
-    // fix in the server, and is not known to matter. The warning about the product lists it.
-    let (inherent, separate): (Vec<_>, Vec<_>) = differences.into_iter().partition(|difference| {
-        let has_fix = difference.assignment.is_some() || difference.variable == TIME_ZONE_TABLES;
-        other_product.is_some() && difference.used == Use::Undetermined && !has_fix
-    });
     let to_finding = |difference| finding(migration, server.facts(), recorded, difference);
-    let mut findings: Vec<_> = separate.into_iter().map(to_finding).collect();
+    let mut findings: Vec<_> = differences.into_iter().map(to_finding).collect();
+    let severity = migration.options.difference_severity();
 
     if let Some(from) = other_product {
-        let mut clauses = vec!["and drivers choose their SQL when they connect".to_owned()];
-        clauses.extend(inherent.into_iter().map(|difference| difference.text));
-        let note = SettingNote::OtherProduct {
-            from,
-            to: target.product,
-            consequences: clauses.join("; "),
-        };
-        findings.push(Finding::new(Severity::Warning, &note));
+        let to = target.product;
+        // Its fix follows the switch, so there is nothing to decide before it.
+        findings.push(Finding::new(Severity::Warning, &SettingNote::OtherProduct { from, to }));
+        if !recorded.is_checked && !usage.is_return {
+            findings.push(Finding::new(severity, &SettingNote::Untried { from, to }));
+        }
     }
 
     if !unknown.is_empty() && !usage.is_return {
         let note = SettingNote::Unknown {
             side: migration.target_side(),
-            names: first_of(MAX_NAMED, unknown),
+            names: first_of(MAX_NAMED, &unknown),
         };
-        findings.push(Finding::new(Severity::Warning, &note));
+        findings.push(Finding::new(severity, &note).about(&unknown));
     }
 
     let summary = "Compared the global variables and the behaviour of new sessions.";
     Ok(Item::new(Topic::Settings, summary, findings))
 }
 
-fn application_sql<'a>(
-    inventory: &'a Inventory,
+/// The recorded statements, and the definitions of `tables` and `objects`.
+pub(super) fn application_sql<'a>(
+    tables: Vec<(&TableName, &'a InventoryTable)>,
     objects: &'a [Creation],
     recorded: &Recorded<'a>,
 ) -> ApplicationSql<'a> {
     let mut sql = ApplicationSql::new(&recorded.statements, recorded.is_complete);
-    for (_, table) in inventory.source_tables() {
+    for (_, table) in tables {
         sql.add_table(&table.name, &table.create_sql);
     }
 
@@ -195,6 +210,7 @@ fn finding(
     recorded: &Recorded<'_>,
     difference: SettingDifference,
 ) -> Finding {
+    let consequence = difference.consequence().map(|clause| format!(", so {clause}"));
     let SettingDifference { variable, used, values, text, assignment } = difference;
     let side = migration.target_side();
     if recorded.own_variables.contains(&variable.as_str()) {
@@ -204,14 +220,13 @@ fn finding(
         );
     }
 
-    // A difference that was accepted for the cutover must not stand in the way of a rollback.
-    let blocks = used != Use::Undetermined && migration.options.rollback.is_none();
-    let severity = if blocks { Severity::Blocks } else { Severity::Warning };
+    let severity = migration.options.difference_severity();
     let values = format!("{variable} {}", values.as_ref().unwrap_or(&text));
-    let difference = match &used {
+    let mut difference = match &used {
         Use::By(subject) => format!("{text}, which affects {subject}"),
         Use::Always | Use::Undetermined => text,
     };
+    difference.extend(consequence);
 
     let finding = if let Some(assignment) = assignment {
         let sql = [set_globally(target, &assignment)];

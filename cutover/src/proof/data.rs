@@ -11,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+use dm_config::SubtaskConfig;
 use dm_cutover_machine::checklist::{Finding, Item, Severity, Topic};
 use dm_ddl::{SqlMode, table::parse_create};
 use dm_fence::ChunkRow;
@@ -28,6 +29,7 @@ use crate::{
     Inventory, InventoryTable, Migration, Result, Source,
     proof::{
         TaskStatus, cascades,
+        columns::ChangedColumns,
         copies::Copies,
         goal::{Goal, Proof, not_validated},
         lag,
@@ -67,6 +69,40 @@ impl Data {
     pub fn add_unstarted(&mut self, sources: &[SourceId]) {
         let problem = list(sources).map(|sources| ProofProblem::Unstarted { sources });
         self.item.findings.extend(problem.map(|problem| problem.to_finding(Severity::Blocks)));
+    }
+
+    /// Adds the findings about the source tables that are left out for their names, and about the
+    /// target tables that the task does not fill. One of the latter is a difference if it has a
+    /// source table, unless one of the cluster's `other_tasks` replicates that.
+    pub fn add_unmigrated_tables(
+        &mut self,
+        migration: &Migration,
+        inventory: &Inventory,
+        other_tasks: &[SubtaskConfig],
+    ) {
+        let is_filled_by_another = |(source_idx, name): &(usize, TableName)| {
+            other_tasks.iter().any(|other| {
+                other.from.address() == migration.sources[*source_idx].config.from.address()
+                    && other.target.address() == migration.target.address()
+                    && other.mode.has_sync()
+                    && other.rules().is_ok_and(|rules| rules.block_allow.allows_table(name))
+            })
+        };
+        let (stale, unrelated): (Vec<_>, Vec<_>) =
+            inventory.foreign_tables.iter().partition(|it| {
+                let excluded = inventory.excluded.get(&inventory.key(it));
+                excluded.is_some_and(|tables| !tables.iter().all(is_filled_by_another))
+            });
+
+        let severity = migration.options.difference_severity();
+        let stale = list(&stale)
+            .map(|tables| ProofProblem::StaleTables { tables }.to_finding(severity).about(&stale));
+        let unrelated = list(unrelated)
+            .map(|tables| ProofProblem::ForeignTables { tables }.to_finding(Severity::Warning));
+        let of_tools = list(&inventory.tool_tables).map(|tables| {
+            ProofProblem::ToolTables { tables }.to_finding(severity).about(&inventory.tool_tables)
+        });
+        self.item.findings.extend([of_tools, stale, unrelated].into_iter().flatten());
     }
 
     /// Adds the finding of each shard-DDL lock, unless the item has it already.
@@ -189,7 +225,12 @@ pub async fn check(
     findings.extend(unwatched.map(|problem| {
         problem.to_finding(Severity::NotChecked).with_command(recompare_command(migration))
     }));
-    findings.extend(Box::pin(warnings(migration, inventory)).await?);
+    findings.extend(Box::pin(one_sided_data(migration, inventory, &compared.tables)).await?);
+
+    migration.say("the samples of JSON columns");
+    let mut changed = Box::pin(ChangedColumns::recorded(migration, &mut proof.validators)).await?;
+    Box::pin(changed.add_samples(migration, inventory)).await?;
+    findings.extend(changed.findings(migration));
 
     let departed = Box::pin(Departed::read(migration, &mut proof.validators[0])).await?;
     let found =
@@ -401,9 +442,27 @@ fn age_seconds(time: UnixMillis) -> i64 {
     clock::wall().0.saturating_sub(time.0).max(0) / 1000
 }
 
-/// Warnings about data that only one side has, although the tables count as equal: rows with
-/// duplicate keys, ignored columns, tables outside the task, and the rows of removed sources.
-async fn warnings(migration: &Migration, inventory: &Inventory) -> Result<Vec<Finding>> {
+/// The findings about data that only one side has, although the tables count as equal: rows with
+/// duplicate keys, ignored columns, and the rows of removed sources. `compared` has the result of
+/// each table of the inventory.
+async fn one_sided_data(
+    migration: &Migration,
+    inventory: &Inventory,
+    compared: &[ComparedTable],
+) -> Result<Vec<Finding>> {
+    let severity = migration.options.difference_severity();
+
+    // Only in a merged table can a row be lost that validation does not miss, because another shard
+    // has an equal one.
+    let mut exact = BTreeSet::new();
+    for (table, compared) in inventory.tables.values().zip(compared) {
+        if let [shard] = table.shards.as_slice()
+            && (results::is_proven(compared) || compared.msg == results::NO_RESULT)
+        {
+            exact.insert((shard.source_idx, &shard.name));
+        }
+    }
+
     let mut duplicates = Vec::new();
     let mut removed = BTreeMap::new();
     let present: Vec<_> = migration.sources.iter().map(|source| source.id().clone()).collect();
@@ -413,7 +472,7 @@ async fn warnings(migration: &Migration, inventory: &Inventory) -> Result<Vec<Fi
 
     // The duplicates are read from the chunk checkpoints. The task's status names only some of the
     // tables that have them, and none once a finished task has lost its worker.
-    for source in &migration.sources {
+    for (source_idx, source) in migration.sources.iter().enumerate() {
         let target = Box::pin(dm_precheck::gather::meta_tables(&source.config)).await?;
         let mut conn = Box::pin(target.connector().connect()).await?;
         let chunks = chunk::load(&mut conn, &target).await?;
@@ -426,7 +485,7 @@ async fn warnings(migration: &Migration, inventory: &Inventory) -> Result<Vec<Fi
             };
 
             let script = migration.target_address().script([sql]);
-            removed.insert(gone.id, problem.to_finding(Severity::Warning).with_command(script));
+            removed.insert(gone.id, problem.to_finding(severity).with_command(script));
         }
 
         let last = selection::load(&mut conn, &target).await?;
@@ -437,33 +496,35 @@ async fn warnings(migration: &Migration, inventory: &Inventory) -> Result<Vec<Fi
         {
             let names = human::short_list(excluded.iter().map(|shard| &shard.table));
             let shard = format!("a part of source {} ({names})", source.id());
+            let finding = ProofProblem::RemovedSource { shard, tables }.to_finding(severity);
             let finding =
-                ProofProblem::RemovedSource { shard, tables }.to_finding(Severity::Warning);
+                finding.about(excluded.iter().map(|it| format!("{} {}", source.id(), it.table)));
             let script =
                 migration.target_address().script([selection::forget_excluded_sql(&target)]);
             removed.insert(source.id().clone(), finding.with_command(script));
         }
 
         let _closed = conn.disconnect().await;
-        let of_source = ChunkRow::duplicates(&chunks).into_iter();
-        duplicates.extend(
-            of_source.map(|(table, n_rows)| format!("{n_rows} of {table} in {}", source.side())),
-        );
+        for (table, n_rows) in ChunkRow::duplicates(&chunks) {
+            let is_exact = exact.contains(&(source_idx, &table));
+            duplicates.push((is_exact, format!("{n_rows} of {table} in {}", source.side())));
+        }
     }
 
-    let problems = [
-        list(duplicates).map(|tables| ProofProblem::Duplicates { tables }),
-        list(&inventory.ignored_columns).map(|columns| ProofProblem::IgnoredColumns { columns }),
-        list(&inventory.foreign_tables).map(|tables| ProofProblem::ForeignTables { tables }),
-        list(&inventory.tool_tables).map(|tables| ProofProblem::ToolTables { tables }),
+    let is_harmless = duplicates.iter().all(|(is_exact, _)| *is_exact);
+    let duplicates = || duplicates.iter().map(|(_, text)| text);
+    let ignored_columns = &inventory.ignored_columns;
+    let findings = [
+        list(duplicates()).map(|tables| {
+            let severity = if is_harmless { Severity::Warning } else { severity };
+            ProofProblem::Duplicates { tables }.to_finding(severity).about(duplicates())
+        }),
+        list(ignored_columns).map(|columns| {
+            ProofProblem::IgnoredColumns { columns }.to_finding(severity).about(ignored_columns)
+        }),
     ];
 
-    Ok(problems
-        .iter()
-        .flatten()
-        .map(|it| it.to_finding(Severity::Warning))
-        .chain(removed.into_values())
-        .collect())
+    Ok(findings.into_iter().flatten().chain(removed.into_values()).collect())
 }
 
 fn recompare_command(migration: &Migration) -> String {

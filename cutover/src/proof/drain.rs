@@ -20,6 +20,7 @@ use crate::{
     proof::{
         TaskStatus,
         cascades::Cascades,
+        columns::ChangedColumns,
         copies::Copies,
         counters::Counters,
         goal::{Goal, Proof, not_validated},
@@ -237,8 +238,8 @@ async fn complete_idle(
     Ok(())
 }
 
-/// Fails if a table differs. It also fails if a table has leftover rows or cannot be compared,
-/// unless the operator has accepted that.
+/// Fails if a table differs. It also fails if a table has leftover rows or a changed column, or
+/// cannot be compared, unless the operator has accepted that.
 ///
 /// The records of the single tables are read only if a validator's status counts such a table,
 /// because this also runs in the outage.
@@ -253,6 +254,13 @@ async fn require_equal(
         Failure::unless_empty(
             unwanted.filter(|it| !it.is_among(&migration.options.accepted)).collect(),
         )?;
+    }
+
+    if migration.options.rollback.is_none() {
+        let changed = Box::pin(ChangedColumns::recorded(migration, &mut proof.validators)).await?;
+        let mut findings = changed.findings(migration);
+        findings.retain(|it| !it.is_among(&migration.options.accepted));
+        Failure::unless_empty(findings)?;
     }
 
     let is_clean = |status: &Status| {

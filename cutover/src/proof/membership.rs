@@ -158,13 +158,18 @@ impl Departed {
         let mut findings = self.left_behind(inventory, target, validator).await?;
         findings.extend(self.unwanted_rows(migration));
 
-        let kept = counts(self.leftovers.iter().filter(|it| it.is_intended));
-        let warnings = [
-            kept.map(|tables| ProofProblem::KeptRows { tables }),
-            self.absent_shards(migration, inventory)
-                .map(|shards| ProofProblem::Departed { shards }),
-        ];
-        findings.extend(warnings.iter().flatten().map(|it| it.to_finding(Severity::Warning)));
+        // The id ignores the counts, which the next TRUNCATE changes.
+        let kept = || self.leftovers.iter().filter(|it| it.is_intended);
+        findings.extend(counts(kept()).map(|tables| {
+            let severity = migration.options.difference_severity();
+            let finding = ProofProblem::KeptRows { tables }.to_finding(severity);
+            finding.about(kept().map(|it| &it.omissions.target))
+        }));
+
+        let departed = self.absent_shards(migration, inventory);
+        findings.extend(
+            departed.map(|shards| ProofProblem::Departed { shards }.to_finding(Severity::Warning)),
+        );
 
         Ok(findings)
     }

@@ -15,6 +15,10 @@ use crate::Side;
 const COPY_DIFFERS: u32 = 61527;
 const ONLY_IN_COPY: u32 = 61528;
 const IN_LOCK: u32 = 61529;
+const IGNORED_COLUMNS: u32 = 61523;
+const TOOL_TABLES: u32 = 61525;
+const STALE_TABLES: u32 = 63621;
+const JSON_TYPES: u32 = 63622;
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ProofProblem {
@@ -54,18 +58,42 @@ pub(crate) enum ProofProblem {
     Unwatched { reason: String, age: SignedDuration },
     #[error("foreign-key cascades may have changed rows that were not compared again: {tables}")]
     Cascaded { tables: String },
-    #[error("the full copy has replaced or ignored rows with duplicate keys: {tables}")]
+    #[error(
+        "the full copy has replaced or ignored rows with duplicate keys, so the application would \
+         find only one of each: {tables}"
+    )]
     Duplicates { tables: String },
-    #[error("columns are not migrated (`ignore-columns`): {columns}")]
+    #[error(
+        "columns are not migrated (`ignore-columns`), so the application would miss their values: \
+         {columns}"
+    )]
     IgnoredColumns { columns: String },
     #[error("target tables have no source table in the task, and were not compared: {tables}")]
     ForeignTables { tables: String },
     #[error(
-        "source tables are named like those of an online schema change, and are not migrated: \
-         {tables}"
+        "the task does not fill these target tables from their source tables, so the application \
+         may see old or no rows: {tables}"
+    )]
+    StaleTables { tables: String },
+    #[error(
+        "the JSON documents in {columns} have DECIMAL, date or binary values that arrive as \
+         doubles and strings, so `19.90` reads as `19.9`, and a comparison with a date fails"
+    )]
+    JsonTypes { columns: String },
+    #[error(
+        "the target computes other values from the same rows for the virtual column {columns}, \
+         and the application would read those"
+    )]
+    Miscomputed { columns: String },
+    #[error(
+        "source tables are named like those of an online schema change, and are not migrated, so \
+         the application would not find them: {tables}"
     )]
     ToolTables { tables: String },
-    #[error("target tables keep rows that a DROP or TRUNCATE has removed from a source: {tables}")]
+    #[error(
+        "target tables keep rows that a DROP or TRUNCATE has removed from a source, and the \
+         application would see them again: {tables}"
+    )]
     KeptRows { tables: String },
     #[error(
         "the target still has rows that a DROP or TRUNCATE has removed from a source: {tables}"
@@ -204,19 +232,40 @@ impl Coded for ProofProblem {
                  and add `--recompare`.",
             ),
             Self::Duplicates { .. } => {
-                (61522, "Check that the application does not need these rows.")
+                (61522, "If the application does not need these rows, accept this finding.")
             }
-            Self::IgnoredColumns { .. } => (61523, "Check that the application does not use them."),
+            Self::IgnoredColumns { .. } => {
+                (IGNORED_COLUMNS, "If the application does not use them, accept this finding.")
+            }
             Self::ForeignTables { .. } => {
                 (61524, "Check that they are current, if the application uses them.")
             }
-            Self::ToolTables { .. } => {
-                (61525, "Let the schema change finish first, or drop its leftover tables.")
-            }
+            Self::StaleTables { .. } => (
+                STALE_TABLES,
+                "Add them to the task, or drop them in the target. If you keep them current in \
+                 another way, or the application does not use them, accept this finding.",
+            ),
+            Self::JsonTypes { .. } => (
+                JSON_TYPES,
+                "If the application only parses whole documents, accept this finding. Otherwise \
+                 let its queries convert these values, as in `CAST(doc->>'$.at' AS DATETIME)`, \
+                 and then accept it.",
+            ),
+            Self::Miscomputed { .. } => (
+                63623,
+                "Change the expression so that both servers give the same values, and add \
+                 `--recompare`. If the application tolerates the target's, accept this finding.",
+            ),
+            Self::ToolTables { .. } => (
+                TOOL_TABLES,
+                "Let the schema change finish first, or drop its leftover tables. If the \
+                 application needs such a table, rename it. Otherwise exclude it from the task, \
+                 or accept this finding.",
+            ),
             Self::KeptRows { .. } => (
                 61526,
                 "The task file asks to keep them. If the application must not see them, \
-                 run `dmctl validation repair TASK --dry-run`.",
+                 run `dmctl validation repair TASK --dry-run`. Otherwise accept this finding.",
             ),
             Self::LeftoverRows { .. } => (
                 63280,
@@ -277,7 +326,7 @@ impl Coded for ProofProblem {
             Self::RemovedSource { .. } => (
                 61530,
                 "Check that the application no longer writes to that shard, which the cutover \
-                 may not block, and does not compare. \
+                 may not block, and does not compare. Then accept this finding. \
                  Validation does not report extra rows in these \
                  tables. Only if those rows must be deleted, run the statement, \
                  pause and resume the task, add `--recompare`, and repair the differences.",
@@ -295,7 +344,8 @@ pub fn loses_rows(finding: &Finding) -> bool {
 
 /// Whether this finding of the item Data stays, however long a cutover waits for validation.
 pub fn outlasts_validation(finding: &Finding) -> bool {
-    [COPY_DIFFERS, ONLY_IN_COPY, IN_LOCK].contains(&finding.code)
+    [COPY_DIFFERS, ONLY_IN_COPY, IN_LOCK, IGNORED_COLUMNS, TOOL_TABLES, STALE_TABLES, JSON_TYPES]
+        .contains(&finding.code)
 }
 
 /// The first of `items` and the number of the rest; `None` if there are none.

@@ -17,7 +17,7 @@ use crate::{
     },
 };
 
-const NO_RESULT: &str = "validation has no current result yet";
+pub(super) const NO_RESULT: &str = "validation has no current result yet";
 const IGNORED: &str = "except for differences that were ignored";
 
 /// What the validators have stored about the target tables.

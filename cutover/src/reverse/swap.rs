@@ -132,6 +132,8 @@ pub(super) async fn inverse_of(
     server: &mut Inspector,
     target: &mut Inspector,
 ) -> Result<std::result::Result<Inverse, ReverseProblem>> {
+    source.recall_real_tables().await?;
+
     // The target is read first. Otherwise a table that is created and replicated meanwhile would
     // seem to exist only there, and be left out.
     let in_target = catalog(target, source).await?;

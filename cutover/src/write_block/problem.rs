@@ -100,7 +100,10 @@ pub(crate) enum BlockProblem {
         "opening {side} would unlock {accounts}, which the cutover of task {task} needs locked"
     )]
     SharedLock { side: Side, accounts: String, task: TaskName },
-    #[error("these readers of {side} will get no more changes of the migrated tables: {readers}")]
+    #[error(
+        "these readers of {side} will get no more changes of the migrated tables, and will serve \
+         old rows: {readers}"
+    )]
     Readers { side: Side, readers: String },
     #[error("DM's user in {side} may not list the clients that read its binlog")]
     HiddenReaders { side: Side },
@@ -277,7 +280,7 @@ impl Coded for BlockProblem {
             Self::Readers { .. } => (
                 62602,
                 "They will report no error and no lag. Point them, and the clients that read from \
-                 them, to the target when the application moves.",
+                 them, to the target when the application moves. Then accept this finding.",
             ),
             Self::HiddenReaders { .. } => {
                 (62603, "Grant the privilege, or look for `Binlog Dump` in SHOW PROCESSLIST.")

@@ -1,6 +1,8 @@
 //! The checklist's item Readers: the replicas and binlog clients of the sources. Once writes are
 //! blocked, they get no more changes of the migrated tables, and nothing tells them so: they stay
-//! connected, and report no lag.
+//! connected, and report no lag. So they block a cutover that starts no reverse task.
+
+use std::time::Duration;
 
 use dm_config::SubtaskConfig;
 use dm_cutover_machine::checklist::{Item, Severity, Topic};
@@ -16,6 +18,17 @@ use crate::{
     Inventory, Migration, Result, Source,
     write_block::{activity, problem::BlockProblem, query::rows_if_allowed, user::User},
 };
+
+/// One of DM's own readers is connected but unregistered for a moment when it starts or reconnects.
+const SECOND_LOOK_AFTER: Duration = Duration::from_millis(500);
+
+/// A replica, a binlog client or a task.
+struct Reader {
+    /// A phrase for operators.
+    text: String,
+    /// What stays the same when it reconnects. `None` for connections of DM's user.
+    identity: Option<String>,
+}
 
 /// The rows of SHOW REPLICAS.
 struct Registry {
@@ -58,15 +71,25 @@ pub async fn readers(
         }
 
         let mut found = clients(source, &mut server).await?;
+        if !starts_reverse && found.iter().any(|reader| reader.identity.is_none()) {
+            tokio::time::sleep(SECOND_LOOK_AFTER).await;
+            found = clients(source, &mut server).await?;
+        }
+
         let tasks =
             other_tasks.iter().filter(|other| is_reader(other, source, source_idx, inventory));
-        found.extend(tasks.map(|other| format!("task {}", other.id.task)));
+        found.extend(tasks.map(|other| Reader::named(format!("task {}", other.id.task))));
 
         if !found.is_empty() && !starts_reverse {
-            let problem = BlockProblem::Readers { side: source.side(), readers: list(&found) };
-            findings.push(problem.to_finding(Severity::Warning));
+            let readers = list(found.iter().map(|reader| &reader.text));
+            let problem = BlockProblem::Readers { side: source.side(), readers };
+            let identities =
+                found.iter().map(|reader| format!("{} {:?}", source.id(), reader.identity));
+            findings.push(
+                problem.to_finding(migration.options.difference_severity()).about(identities),
+            );
         }
-        all.extend(found);
+        all.extend(found.into_iter().map(|reader| reader.text));
     }
 
     let summary = if all.is_empty() {
@@ -85,7 +108,7 @@ pub async fn readers(
 
 /// The registered replicas, and the binlog connections that are not DM's. A replica appears as
 /// both, because the server does not say which connection has registered.
-async fn clients(source: &Source, server: &mut Inspector) -> Result<Vec<String>> {
+async fn clients(source: &Source, server: &mut Inspector) -> Result<Vec<Reader>> {
     // The registry is read before and after the process list, so that a worker which connects or
     // leaves in between is counted at least once.
     let before = Registry::read(server).await?;
@@ -96,12 +119,18 @@ async fn clients(source: &Source, server: &mut Inspector) -> Result<Vec<String>>
     let after = Registry::read(server).await?;
 
     let n_workers = before.iter().chain(&after).map(|registry| registry.n_workers).max();
-    let mut found = after.map(|registry| registry.replicas).unwrap_or_default();
-    found.extend(of_others.iter().map(ToString::to_string));
+    let replicas = after.into_iter().flat_map(|registry| registry.replicas);
+    let mut found: Vec<_> = replicas.map(Reader::named).collect();
+    found.extend(of_others.iter().map(|session| {
+        let host = session.host.rsplit_once(':').map_or(session.host.as_str(), |(host, _)| host);
+        Reader { text: session.to_string(), identity: Some(format!("{}@{host}", session.user)) }
+    }));
+
     // Without the registry, a client that shares DM's user cannot be distinguished from a worker.
     let n_sharing = n_workers.map_or(0, |n_workers| of_own_user.len().saturating_sub(n_workers));
     if n_sharing > 0 {
-        found.push(format!("{n_sharing} of those with DM's user ({})", list(&of_own_user)));
+        let text = format!("{n_sharing} of those with DM's user ({})", list(&of_own_user));
+        found.push(Reader { text, identity: None });
     }
     Ok(found)
 }
@@ -124,6 +153,12 @@ fn is_reader(
                 shard.source_idx == source_idx && rules.block_allow.allows_table(&shard.name)
             })
         })
+}
+
+impl Reader {
+    fn named(text: String) -> Self {
+        Self { identity: Some(text.clone()), text }
+    }
 }
 
 impl Registry {

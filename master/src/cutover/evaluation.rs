@@ -204,10 +204,11 @@ pub(super) async fn evaluate(
     )
     .with_evidence("the write block, but not every session");
 
-    // The item Readers is checked against the cluster's other tasks too.
+    // The items Data and Readers are checked against the cluster's other tasks too.
     let others = state.subtasks().filter(|subtask| subtask.id.task != migration.task);
     let others: Vec<_> =
         others.filter_map(|subtask| config_of(status.context, &state, &subtask.id).ok()).collect();
+    data.add_unmigrated_tables(migration, &inventory, &others);
     let readers =
         Box::pin(write_block::readers(migration, &inventory, &others, starts_reverse)).await?;
 

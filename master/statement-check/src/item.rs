@@ -84,7 +84,8 @@ pub async fn checklist_item(
     let found = report.findings.iter().map(|reported| {
         let severity = match reported.cause.effect {
             Effect::Refused | Effect::DifferentAnswer | Effect::Schema => Severity::Blocks,
-            Effect::FullScan | Effect::Guess => Severity::Warning,
+            Effect::Guess => migration.options.difference_severity(),
+            Effect::FullScan => Severity::Warning,
         };
         let finding = Finding::new(
             severity,
@@ -129,6 +130,7 @@ pub fn recorded(report: &Report) -> Recorded<'_> {
         statements: report.samples.iter().map(|sample| sample.sql.reveal()).collect(),
         digests: report.samples.iter().map(dm_workload::Sample::pattern).collect(),
         is_complete: report.has_all_statements(),
+        is_checked: report.checked.n_kinds > 0,
         own_variables: report.own_variables.unwrap_or_default().names(),
     }
 }

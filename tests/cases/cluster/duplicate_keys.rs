@@ -97,7 +97,7 @@ async fn collisions_stop_or_are_counted(fixture: Fixture) -> Result<()> {
         let table = format!("`{db}`.`s2`");
         ensure!(status["duplicateRows"] == json!([{"table": table, "rows": "2"}]), "{status}");
 
-        says(&cutover(&fixture, db).await?, &[&format!("duplicate keys: 2 of {table}")])?;
+        says(&cutover(&fixture, db).await?, &["61522-", &format!("of each: 2 of {table}")])?;
         ensure!(
             fixture.target.number(&format!("SELECT id FROM {db}.t WHERE number = 'A-2'")).await?
                 == kept

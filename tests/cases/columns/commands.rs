@@ -132,7 +132,8 @@ async fn validation_repair_table_copy_and_cutover() -> Result<()> {
     task.run_pass().await?;
 
     refused(&task, "cutover t --block external --reverse", "reverse").await?;
-    let report = task.dmctl("cutover t --block external --quiet-time 200ms").await?;
+    let report =
+        task.dmctl("cutover t --block external --quiet-time 200ms --accept-items=data").await?;
     ensure!(report.to_string().contains("`app`.`users`.`ssn`"), "{report}");
 
     // The target lacks the unique key and the CHECK on `ssn`, which must not count as differences.

@@ -95,7 +95,7 @@ async fn readers_are_named(kind: ServerKind) -> Result<()> {
         let item = readers(&shop, "dm", false).await?;
         let finding = item.findings.first().context("a finding")?;
         ensure!(
-            (finding.severity, finding.code) == (Severity::Warning, 62602)
+            (finding.severity, finding.code) == (Severity::Blocks, 62602)
                 && names_both(&finding.text),
             "{item:?}"
         );

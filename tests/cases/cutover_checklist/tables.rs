@@ -84,9 +84,13 @@ pub(crate) async fn settings_are_aligned(shop: &Shop<'_>) -> Result<()> {
 
     let product =
         |server: &dm_tests::Server| (server.kind(), server.version() == dm_tests::Version::TIDB);
-    let drivers: &[u32] = if product(shop.source) == product(shop.target) { &[] } else { &[61721] };
+    let of_product: &[u32] = match product(shop.source) == product(shop.target) {
+        true => &[],
+        false if is_from_mariadb => &[61724, 63620, 61721],
+        false => &[63620, 61721],
+    };
 
-    shop.expect(Topic::Settings, drivers).await.map(drop)
+    shop.expect(Topic::Settings, of_product).await.map(drop)
 }
 
 pub(crate) async fn loaded_tables_are_analysed(shop: &Shop<'_>) -> Result<()> {

@@ -30,8 +30,12 @@ const STATEMENTS: [&str; 6] = [
 async fn findings(shop: &Shop<'_>, statements: &[&str]) -> Result<Vec<Finding>> {
     let migration = shop.migration("dm")?;
     let inventory = ok(Inventory::read(&migration).await)?;
-    let recorded =
-        Recorded { statements: statements.to_vec(), is_complete: true, ..Recorded::default() };
+    let recorded = Recorded {
+        statements: statements.to_vec(),
+        is_complete: true,
+        is_checked: true,
+        ..Recorded::default()
+    };
 
     let review = checklist::review(&migration, &inventory, &[], &recorded, &|_| false);
     let mut findings = item(&ok(Box::pin(review).await)?, Topic::Settings).findings.clone();
@@ -53,13 +57,14 @@ async fn compare(source: Version, target: Version) -> Result<()> {
     )?;
     let shop = Shop::copy(&source, &target).await?;
 
-    // Stock servers have no warning but that about the product, which names the columns.
+    // Stock servers have no finding but those about the product, of which one names the columns.
     obey(&shop.review().await?, Topic::Settings, &target).await?;
     let is_from_mariadb = source.version() == Version::MARIADB_10_11;
-    let with_defaults =
-        shop.expect(Topic::Settings, if is_from_mariadb { &[61721] } else { &[] }).await?;
-    let warnings = &item(&with_defaults, Topic::Settings).findings;
-    ensure!(warnings.iter().all(|warning| warning.text.contains("`customer`.`seen`")));
+    let with_defaults = shop
+        .expect(Topic::Settings, if is_from_mariadb { &[61724, 63620, 61721] } else { &[] })
+        .await?;
+    let first = item(&with_defaults, Topic::Settings).findings.first();
+    ensure!(first.is_none_or(|finding| finding.text.contains("`customer`.`seen`")));
 
     source.execute_as_root(&ZONE).await?;
     for sql in STATEMENTS {

@@ -147,10 +147,10 @@ async fn a_rollout_and_a_removed_server_are_named(target: impl Into<Version>) ->
     run.stop(Signal::SIGTERM).await?;
     let flags = "--yes --remove-source app-2";
     let run = app.migrate_shards(&[0], flags)?.prints("In sync").await?;
-    let report = Report::blocked_by(&app, &[], &[]).await?;
+    let report = Report::blocked_by(&app, &[], &[61530]).await?;
     ensure!(report.text(61530, "msg")?.contains(&format!("127.0.0.1:{}", app.shard(1).port())));
 
-    app.dmctl().ok(&words).await?;
+    app.dmctl().ok(&[&words[..], &["--accept-items=data"]].concat()).await?;
     app.merged("orders", "id, amount, note").await?;
     run.stop(Signal::SIGTERM).await
 }
@@ -219,7 +219,7 @@ async fn an_excluded_shard_keeps_its_rows(target: impl Into<Version>) -> Result<
 
     let run = app.shop.migrate(&format!("{line} --exclude t_2,t_3 --yes"))?;
     let run = run.prints("In sync").await?;
-    let report = Report::blocked_by(&app, &[], &[]).await?;
+    let report = Report::blocked_by(&app, &[], &[61530, 61530]).await?;
     ensure!(report.text(61530, "msg")?.contains("`t_2`"));
 
     app.target().execute(&["DELETE FROM app.t WHERE id = 1"]).await?;
@@ -232,7 +232,7 @@ async fn an_excluded_shard_keeps_its_rows(target: impl Into<Version>) -> Result<
         app.dmctl().ok(&["resume-task", "app"]).await
     };
     restart().await?;
-    let report = Report::blocked_by(&app, &[], &[]).await?;
+    let report = Report::blocked_by(&app, &[], &[61530, 61530]).await?;
     for finding in report.findings().filter(|finding| finding["code"] == 61530) {
         app.target().execute(&[finding["command"].as_str().unwrap_or_default()]).await?;
     }

@@ -170,7 +170,7 @@ async fn leftover_rows_block_until_they_are_deleted_or_accepted() -> Result<()> 
 }
 
 #[tokio::test]
-async fn an_archive_blocks_nothing_but_an_incompatible_and_a_renamed_table_do() -> Result<()> {
+async fn an_archive_is_valid_and_an_incompatible_and_a_renamed_table_block() -> Result<()> {
     let app = Tenants::start(ServerKind::MariaDb, TABLES).await?;
     let _run = validated(&app, "--keep-departed-shards").await?;
 

@@ -50,7 +50,8 @@ pub async fn run(out: &mut dyn Write, verdicts: &mut Verdicts) -> Result<()> {
         let deployment = Box::pin(Deployment::with_tables(pair, &workload.schema())).await?;
         let cluster = &deployment.cluster;
         let sessions = deployment.connect(n_clients).await?;
-        let flags = ["--dry-run", "--recompare", "--accept-items=accounts,settings,rollback"];
+        let flags =
+            ["--dry-run", "--recompare", "--accept-items=accounts,schema,settings,rollback"];
         cut_over(cluster, "cutover", &flags).await?;
 
         let application = Application::default();

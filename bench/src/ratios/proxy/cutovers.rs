@@ -38,11 +38,13 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
         let n_repetitions = options.n_repetitions.unwrap_or(if options.quick { 2 } else { 20 });
         let (n_cutovers, flags, current): (_, &[&str], _) = match pair {
             Pair::Mysql | Pair::Mariadb => (n_repetitions, &["--reverse"], &servers[..]),
-            Pair::MariadbMysql => {
-                (n_repetitions, &["--reverse", "--accept-items=accounts,settings"], &servers[..])
-            }
+            Pair::MariadbMysql => (
+                n_repetitions,
+                &["--reverse", "--accept-items=accounts,schema,settings"],
+                &servers[..],
+            ),
             Pair::MysqlTidb => {
-                (1, &["--no-reverse", "--accept-items=accounts,settings"], &servers[1..])
+                (1, &["--no-reverse", "--accept-items=accounts,schema,settings"], &servers[1..])
             }
         };
 

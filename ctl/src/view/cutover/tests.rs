@@ -77,6 +77,28 @@ fn a_finding_has_its_fix_and_a_command_that_is_not_wrapped() {
 }
 
 #[test]
+fn one_command_accepts_the_findings_of_all_items() {
+    let blocked = |title, id: &str| CutoverItem {
+        findings: vec![CutoverFinding {
+            severity: "blocks".into(),
+            id: id.into(),
+            ..Default::default()
+        }],
+        accept_command: format!("dmctl cutover --dry-run shop --accept {id}"),
+        ..item(title, "blocks", "")
+    };
+
+    let items = [blocked("Data", "1-a"), item("Schema", "ok", ""), blocked("Settings", "2-b")];
+    check(|page| page.acceptance(&items[..2]), &expect![""]);
+    check(
+        |page| page.acceptance(&items),
+        &expect![[r#"
+        Fix what you can. If the application tolerates all 2 findings, accept them:
+          dmctl --master-addr dm1:8261 cutover --dry-run shop --accept 1-a,2-b"#]],
+    );
+}
+
+#[test]
 fn the_report_shows_the_pause_and_an_outstanding_command() {
     let step = |title: &str, state: &str, duration_ms, in_outage| CutoverStep {
         title: title.into(),

@@ -5,7 +5,10 @@
 //! table, merged or not. A *substitute* is the type or collation that the translation has instead
 //! of the source's.
 
-use dm_ddl::table::{Column, DataType, DefaultValue, print};
+use dm_ddl::{
+    byte_string,
+    table::{Column, DataType, DefaultValue, print},
+};
 use dm_model::quoting::quote_identifier;
 
 use super::{SchemaDifference, Shard, ShownTable};
@@ -203,24 +206,40 @@ fn has_default_of(own: &Column, other: &Column, dialects: Dialects) -> bool {
         }
         (Some(DefaultValue::Expression(one)), Some(DefaultValue::Expression(two))) => {
             let [own, other] = [own, other].map(|it| it.default.as_deref().unwrap_or_default());
-            one == two || (one != "now" && two != "now" && dialects.agree(own, other))
+            // Between dialects, strings that are not ASCII are not compared.
+            let n_marks = |sql: &str| sql.matches('?').count();
+            let is_mangled = !own.is_ascii() && n_marks(other) > n_marks(own);
+            one == two
+                || (one != "now" && two != "now" && !is_mangled && dialects.agree(own, other))
         }
         (Some(_), _) => false,
     }
 }
 
 fn is_same_constant(one: &str, other: &str) -> bool {
-    // SHOW CREATE TABLE prints what utf8mb3 cannot express in hexadecimal, or as `?`. See
-    // `wide_default_is_printed_in_hex` and `wide_default_is_printed_as_question_mark` in
-    // `tests/cases/servers/behaviour.txt`.
-    let is_garbled = |it: &str| it.starts_with("0x") || it.starts_with("x'") || it.contains('?');
-    let [one, other] = [one, other].map(|literal| {
-        if literal.starts_with('_') { literal.trim_start_matches(|c| c != '\'') } else { literal }
-    });
+    match [one, other].map(constant_text) {
+        [Some(text), Some(other_text)] => {
+            // Servers differ in the notation of floating-point numbers.
+            let is_same_number = text.parse::<f64>().is_ok_and(|it| other_text.parse() == Ok(it));
+            let has_exponent = text.contains('e') || other_text.contains('e');
+            text == other_text || (has_exponent && is_same_number)
+        }
+        // The bytes are in a charset such as UTF-16, and may stand for any text but one in which
+        // characters were replaced.
+        [Some(text), None] | [None, Some(text)] => !text.is_ascii(),
+        [None, None] => true,
+    }
+}
 
-    // Servers differ in the padding of BINARY, and in the notation of floating-point numbers.
-    let [text, other_text] = [one, other].map(|it| it.trim_matches('\'').trim_end_matches('\0'));
-    let is_same_number = text.parse::<f64>().is_ok_and(|it| other_text.parse() == Ok(it));
-    let has_exponent = text.contains('e') || other_text.contains('e');
-    text == other_text || is_garbled(one) || is_garbled(other) || (has_exponent && is_same_number)
+/// The text of a literal, without the padding of BINARY. `None` for bytes that are not UTF-8.
+fn constant_text(literal: &str) -> Option<String> {
+    // MySQL prints what utf8mb3 cannot express in hexadecimal. See `wide_default_is_printed_in_hex`
+    // in `tests/cases/servers/behaviour.txt`.
+    let mut literal = literal;
+    if literal.starts_with('_') {
+        literal = &literal[literal.find('\'').or_else(|| literal.find("0x")).unwrap_or(0)..];
+    }
+
+    let bytes = byte_string::parse(literal).unwrap_or_else(|| literal.trim_matches('\'').into());
+    Some(String::from_utf8(bytes).ok()?.trim_end_matches('\0').to_owned())
 }

@@ -4,7 +4,10 @@
 
 use dm_ddl::{
     Capabilities, SqlMode,
-    table::{Column, DataType, Index, IndexKind, Table, of_collation, parse_create, standard_name},
+    table::{
+        Column, DataType, Index, IndexKind, IndexOn, Table, of_collation, parse_create,
+        standard_name,
+    },
 };
 use dm_model::TableName;
 
@@ -149,6 +152,30 @@ impl ShownTable {
     pub(super) fn numbers(&self, column: &Column) -> bool {
         column.auto_increment
             || self.def.column(&column.name).is_some_and(|(idx, _)| Some(idx) == self.random_idx)
+    }
+
+    /// The AUTO_INCREMENT column, and in lower case the columns within whose values it counts.
+    /// MyISAM and Aria count per group if no index begins with that column (MySQL manual, "Using
+    /// AUTO_INCREMENT", "MyISAM Notes").
+    pub(super) fn counted_groups(&self) -> Option<(&str, Vec<String>)> {
+        let column = self.def.columns.iter().find(|column| self.numbers(column))?;
+        let engine = self.def.engine.as_deref().unwrap_or_default().to_lowercase();
+        if !["myisam", "aria", "mrg_myisam"].contains(&engine.as_str()) {
+            return Some((&column.name, Vec::new()));
+        }
+
+        let preceding = |index: &Index| {
+            let names = index.parts.iter().filter_map(|part| match &part.on {
+                IndexOn::Column(name) => Some(name.to_lowercase()),
+                IndexOn::Expression(_) => None,
+            });
+            let mut names: Vec<_> = names.collect();
+            names.truncate(names.iter().position(|name| *name == column.name.to_lowercase())?);
+            Some(names)
+        };
+
+        let groups = self.def.indexes.iter().filter_map(preceding);
+        Some((&column.name, groups.min_by_key(|names| !names.is_empty()).unwrap_or_default()))
     }
 
     pub(super) fn is_partitioned(&self) -> bool {

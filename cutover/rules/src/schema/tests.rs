@@ -37,6 +37,48 @@ fn only_json_of_mariadb_that_stays_text_is_named() {
 }
 
 #[test]
+fn a_question_mark_is_not_the_character_that_it_has_replaced() {
+    let column = |default: &str| format!("`a` varchar(9) DEFAULT {default}");
+    for (source, target, is_same) in [
+        ("'a👍'", "'a?'", false),
+        ("'a👍'", "0x61F09F918D", true),
+        ("'a👍'", "(_utf8mb4 0x61F09F918D)", true),
+        ("0x61F09F918D", "'a?'", false),
+        ("0xF09F918D", "0xF09F918E", false),
+        ("0xD83DDC4D", "'?'", false),
+        ("0xD83DDC4D", "'👍'", true),
+        ("'why?'", "'who?'", false),
+        ("(concat('👍',`b`))", "(concat('?',`b`))", false),
+    ] {
+        let (found, _) = outcome(&[shard(&column(source), &column(source))], &column(target));
+        assert_eq!(found.is_empty(), is_same, "{source} and {target}");
+    }
+}
+
+#[test]
+fn auto_increment_must_count_within_the_same_groups() {
+    let shown = |keys: &str, engine: &str| {
+        let sql = format!(
+            "CREATE TABLE `t` (`y` int NOT NULL, `n` int NOT NULL AUTO_INCREMENT, \
+             PRIMARY KEY (`y`,`n`){keys}) ENGINE={engine}"
+        );
+        let server = Capabilities::new(Product::MariaDb);
+        ShownTable::parse(&sql, &TableName::new("s", "t"), &server, |it| it).unwrap()
+    };
+
+    let own_key = ", KEY `n` (`n`)";
+    for (source, target, differs) in [
+        (shown("", "Aria"), shown(own_key, "InnoDB"), true),
+        (shown("", "MyISAM"), shown(own_key, "MyISAM"), true),
+        (shown("", "MyISAM"), shown("", "Aria"), false),
+        (shown(own_key, "MyISAM"), shown(own_key, "InnoDB"), false),
+    ] {
+        let shard = Shard { table: source, ..shard("`y` int", "`y` int") };
+        assert_eq!(differences(&[shard], &target).len(), usize::from(differs));
+    }
+}
+
+#[test]
 fn spellings_and_harmless_additions_are_no_difference() {
     for (source, target) in [
         (

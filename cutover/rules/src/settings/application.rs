@@ -75,6 +75,16 @@ impl<'a> ApplicationSql<'a> {
         }
     }
 
+    /// False only if all SQL is known, and none of it contains the table's unqualified `name`, not
+    /// even in a string of dynamic SQL.
+    pub fn may_use_table(&self, name: &str) -> bool {
+        let name = name.to_lowercase();
+        let mentions = |text: &Text<'_>| {
+            text.tokens.slice(0..text.tokens.len()).to_lowercase().contains(&name)
+        };
+        self.find(mentions).is_some()
+    }
+
     /// `None` if all SQL is known, and none of it `depends`. Prefers a definition to a statement.
     pub(super) fn find(&self, depends: impl Fn(&Text<'_>) -> bool) -> Option<Use> {
         let found = self.texts.iter().rfind(|text| depends(text));

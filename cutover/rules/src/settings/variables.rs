@@ -59,6 +59,23 @@ fn rule(name: &str) -> Option<(Demand, &'static [&'static str])> {
     })
 }
 
+/// What the application would see if a variable that has a [`rule`] differs.
+pub(super) fn consequence(name: &str) -> Option<&'static str> {
+    let (demand, _) = rule(name)?;
+    Some(match name {
+        "transaction_isolation" | "tx_isolation" | "autocommit" => {
+            "transactions would see and lock other rows"
+        }
+        "auto_increment_increment" | "auto_increment_offset" => "new rows would get other IDs",
+        "group_concat_max_len" | "sql_select_limit" => "long results would be cut off",
+        _ => match demand {
+            Demand::Equal => "statements may fail, or give other results",
+            Demand::Static => "full-text searches would find other rows",
+            Demand::AtLeast | Demand::AtLeastOrZero => "what exceeds the lower limit would fail",
+        },
+    })
+}
+
 /// Whether TiDB would show this value without acting by it, so that asking TiDB proves nothing.
 fn is_ignored_by_tidb(name: &str, value: &str) -> bool {
     match name {

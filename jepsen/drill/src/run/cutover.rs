@@ -38,9 +38,14 @@ pub(super) const HOLD: Duration = Duration::from_secs(3);
 pub(super) const MAX_TRIES: usize = 3;
 
 /// The other task's schemas are on the same servers, and nobody has created the bank's account in
-/// the target. A merge can only be discarded.
-const COMMAND: [&str; 5] =
-    ["cutover", TASK, "--block=server", "--stop-others", "--accept-items=accounts,rollback"];
+/// the target. A merge can only be discarded, and leaves the sources' replicas behind.
+const COMMAND: [&str; 5] = [
+    "cutover",
+    TASK,
+    "--block=server",
+    "--stop-others",
+    "--accept-items=accounts,readers,rollback,settings",
+];
 const DISCARD: [&str; 4] = ["rollback", TASK, "--method=discard", "--yes"];
 
 pub(super) async fn run(gauges: &Gauges, plan: &Plan, say: &(dyn Fn(&str) + Sync)) -> Finding {
