@@ -42,6 +42,24 @@ pub struct Rule {
     pub except_tables: Vec<TablePattern>,
 }
 
+impl Rule {
+    /// Whether this rule is `old` with, at most, more patterns of tables to exclude.
+    pub fn only_excludes_more_than(&self, old: &Self) -> bool {
+        let keeps = |new: &[TablePattern], old: &[TablePattern]| {
+            old.iter().all(|pattern| new.contains(pattern))
+        };
+        let rest = |rule: &Self| Self {
+            ignore_tables: Vec::new(),
+            except_tables: Vec::new(),
+            ..rule.clone()
+        };
+
+        keeps(&self.ignore_tables, &old.ignore_tables)
+            && keeps(&self.except_tables, &old.except_tables)
+            && rest(self) == rest(old)
+    }
+}
+
 /// Both patterns are required; an empty one is an error when the rule is compiled.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]

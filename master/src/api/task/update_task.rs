@@ -558,7 +558,11 @@ fn refusal(
                 (phase == SubtaskPhase::Copying)
                     .then_some((key, "wait until the first round of the copy has ended"))
             } else if !old.mode.has_sync() {
-                Some((key, NEW_TASK))
+                // A copy can continue with fewer tables, but cannot add one.
+                let is_safe = key == "block-allow-list"
+                    && old.mode.has_source()
+                    && new.block_allow_list.only_excludes_more_than(&old.block_allow_list);
+                (!is_safe).then_some((key, NEW_TASK))
             } else {
                 Some((key, "wait until the full copy has ended"))
             }
@@ -652,6 +656,20 @@ mod tests {
             assert_eq!(word(&new, SubtaskPhase::Replicating), replicating, "{rest}");
             assert_eq!(word(&new, SubtaskPhase::Paused).is_some(), paused, "{rest}");
         }
+    }
+
+    #[test]
+    fn a_task_that_only_copies_may_exclude_more_tables() {
+        let copy = |list: &str| {
+            let rest = format!("    block-allow-list: b\nblock-allow-list: {{b: {{{list}}}}}\n");
+            SubtaskConfig { mode: TaskMode::Full, ..config("a", &rest) }
+        };
+        let all = copy("do-dbs: [x]");
+        let fewer = copy("do-dbs: [x], except-tables: [{db-name: x, tbl-name: t}]");
+
+        assert_eq!(refusal(&all, &fewer, SubtaskPhase::Copying), None);
+        assert!(refusal(&fewer, &all, SubtaskPhase::Copying).is_some());
+        assert!(refusal(&all, &copy("do-dbs: [x, y]"), SubtaskPhase::Copying).is_some());
     }
 
     #[test]
