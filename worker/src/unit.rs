@@ -208,7 +208,7 @@ async fn run_units(
     }
 
     ownership.context.start_slot.end();
-    Box::pin(dm_subtask::tool_tables::check_copy(&ownership)).await?;
+    Box::pin(dm_subtask::ownership::tool_tables::check_copy(&ownership)).await?;
 
     Ok(Box::pin(validation::compare_copy(&ownership, stop)).await)
 }

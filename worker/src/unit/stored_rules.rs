@@ -69,7 +69,7 @@ pub(super) async fn reconcile(
     }
 
     let ignored_columns = task_fact::ignored_columns(&mut conn, target).await?;
-    Box::pin(dm_subtask::tool_tables::recall(&mut conn, ownership)).await?;
+    Box::pin(dm_subtask::ownership::tool_tables::recall(&mut conn, ownership)).await?;
     let _closed = conn.disconnect().await;
 
     record_ignored_columns(ownership, ignored_columns).await

@@ -23,5 +23,4 @@ pub mod start_queue;
 pub mod status;
 
 pub mod target;
-pub mod tool_tables;
 pub mod validation;

@@ -7,6 +7,7 @@
 mod cutover;
 pub mod errant;
 pub mod loaded_dump;
+pub mod tool_tables;
 
 use std::{
     sync::Arc,

@@ -111,7 +111,7 @@ async fn read_tables(
     create_times: &Arc<CreateTimes>,
 ) -> Result<Vec<SourceTable>, Error> {
     let mut config = resolved.config.clone();
-    let all = dm_subtask::tool_tables::list(conn, &resolved.rules).await?;
+    let all = dm_subtask::ownership::tool_tables::list(conn, &resolved.rules).await?;
     config.choose_real_tables(&all, &resolved.rules.block_allow);
     config.check_left_out(&all, &resolved.rules.block_allow)?;
 
