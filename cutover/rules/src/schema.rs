@@ -12,6 +12,7 @@
 pub mod alteration;
 mod columns;
 mod keys;
+pub mod masked;
 mod shown;
 #[cfg(test)]
 mod tests;

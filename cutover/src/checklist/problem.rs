@@ -15,8 +15,8 @@ pub(crate) enum ChecklistProblem {
     #[error("in the target, {differences}")]
     SchemaBeyondRepair { differences: String },
     #[error(
-        "the target compares and sorts by {to} instead of {from}, so queries may find other rows, \
-         or return them in another order: {columns}"
+        "queries may find other rows, or return them in another order, because the target \
+         compares and sorts by {to} instead of {from}: {columns}"
     )]
     OtherCollation { from: String, to: String, columns: String },
     #[error(

@@ -19,7 +19,7 @@ use dm_cutover_rules::{
 };
 use dm_ddl::{Capabilities, CollationPolicy};
 use dm_model::{
-    Product, TableName,
+    Platform, Product, TableName,
     human::{plural, short_list, short_list_of_clauses},
     quoting::quote_identifier,
 };
@@ -59,7 +59,7 @@ struct Comparison<'a> {
     migration: &'a Migration,
     target: Capabilities,
     /// In the order of the migration's sources.
-    sources: Vec<(Translator, Dialects)>,
+    sources: Vec<(Translator, Dialects, Platform)>,
     collations: BTreeSet<(String, String)>,
     /// The columns whose collation has other rules in the target, by their collation in the source
     /// and there.
@@ -100,13 +100,14 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
         };
 
         let target = ShownTable::parse(sql, &table.name, &comparison.target, |parent| parent).ok();
-        let Some((found, target)) =
+        let Some((mut found, target)) =
             target.and_then(|it| Some((comparison.differences(table, &it)?, it)))
         else {
             unparsed.push(&table.name);
             continue;
         };
 
+        found.extend(comparison.undetermined(table));
         for parent in
             target.parents().filter(|it| !inventory.tables.contains_key(&inventory.key(it)))
         {
@@ -320,7 +321,7 @@ impl<'a> Comparison<'a> {
             let (facts, own) = Box::pin(probe(&source.config.from)).await?;
             let translator = Translator::new(own, target.clone(), CollationPolicy::Loose)
                 .with_binary_columns(&source.config.binary_columns);
-            sources.push((translator, dialects(&facts, &target_facts)));
+            sources.push((translator, dialects(&facts, &target_facts), facts.platform()));
         }
 
         let (collations, substituted, json_texts) = Default::default();
@@ -376,7 +377,7 @@ impl<'a> Comparison<'a> {
         table: &TargetTable,
         target: &ShownTable,
     ) -> Option<Vec<SchemaDifference>> {
-        let (back, dialects) = self.sources.first()?;
+        let (back, dialects, _) = self.sources.first()?;
         let forward = Translator::new(
             self.target.clone(),
             back.servers.source.clone(),
@@ -397,13 +398,26 @@ impl<'a> Comparison<'a> {
         ))
     }
 
+    /// What the sources' definitions may hide. A rollback returns to the tables that had it.
+    fn undetermined(&self, table: &TargetTable) -> Vec<SchemaDifference> {
+        if is_return(self.migration) {
+            return Vec::new();
+        }
+
+        let of_shard = |shard: &InventoryTable| {
+            let (.., platform) = self.sources.get(shard.source_idx)?;
+            Some(schema::masked::undetermined(&shard.create_sql, *platform))
+        };
+        table.shards.iter().filter_map(of_shard).find(|found| !found.is_empty()).unwrap_or_default()
+    }
+
     fn shards(&self, table: &TargetTable, translation: Translation) -> Option<Vec<Shard>> {
         table.shards.iter().map(|it| self.shard(it, translation)).collect()
     }
 
     fn shard(&self, table: &InventoryTable, translation: Translation) -> Option<Shard> {
         let source = self.migration.sources.get(table.source_idx)?;
-        let (translator, dialects) = self.sources.get(table.source_idx)?;
+        let (translator, dialects, _) = self.sources.get(table.source_idx)?;
         let sql = source.rules.ignored_columns.create_sql(&table.name, &table.create_sql).ok()?;
         let route = |parent: TableName| {
             source

@@ -7,7 +7,7 @@ use dm_tests::{Version, contents};
 use crate::cutover::fixture::{Environment, application_writes, migrate_application};
 
 /// The defaults of MariaDB and TiDB differ, and TiDB has neither triggers nor routines.
-const ACCEPTED: &str = "--accept-items=objects,settings,accounts,statements";
+const ACCEPTED: &str = "--accept-items=objects,settings,accounts,statements,substitutes";
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs TiDB"]

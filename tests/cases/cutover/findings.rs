@@ -138,7 +138,7 @@ async fn a_setting_that_all_sessions_set_does_not_block(env: &Environment) -> Re
     };
 
     let report = env.json(DRY_RUN).await?;
-    assert_eq!(severities(&report)?, "warning, blocks");
+    assert_eq!(severities(&report)?, "blocks, blocks");
     ensure!(not_checked(&report).contains("Statements"), "{report}");
 
     let report = record(env, WIKI_SESSION).await?;

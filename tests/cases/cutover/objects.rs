@@ -52,7 +52,7 @@ async fn what_mariadb_cannot_take_of_mysql_must_be_accepted() -> Result<()> {
     let script = env.file("lib-objects.sql")?;
     ensure!(script.matches("-- SKIPPED").count() == 3 && !script.contains('\x1b'), "{script}");
     prepare(env).await?;
-    env.cutover("lib --dry-run", &[61543]).await?;
+    env.cutover("lib --dry-run --accept-items=untried", &[61543]).await?;
     env.cutover("lib --accept-items=objects --watch 0s", &[]).await?;
     the_application_works(env).await?;
     ensure!(env.target.number("SELECT COUNT(*) FROM moved.audit").await? == 2);
@@ -68,7 +68,7 @@ async fn tidb_takes_only_the_views_of_mysql() -> Result<()> {
     prepare(env).await?;
 
     // The application may insert into the view `z_ids`, and the source records no statements.
-    env.cutover("lib --dry-run", &[61543, 62140]).await?;
+    env.cutover("lib --dry-run --accept-items=untried", &[61543, 62140]).await?;
     env.cutover("lib --accept-items=objects --watch 0s", &[]).await?;
     the_application_works(env).await
 }

@@ -38,7 +38,11 @@ async fn migrate_desk(
 /// Cuts over without accepting anything, and returns the view's value after the application has
 /// inserted 1.
 async fn cut_over(env: &Environment) -> Result<Option<u64>> {
-    env.cutover("desk --block accounts --accounts app --watch 0s", &[]).await?;
+    env.cutover(
+        "desk --block accounts --accounts app --watch 0s --accept-items=substitutes,untried",
+        &[],
+    )
+    .await?;
     let mut app = Conn::new(env.target.opts_as("app", PASSWORD)).await?;
     app.query_drop("INSERT INTO desk.ticket VALUES (1, 1)").await?;
     Ok(app.query_first("SELECT CAST(n AS UNSIGNED) FROM desk.total").await?)
@@ -88,7 +92,8 @@ async fn from_mysql_8_0_to_8_4_a_script_can_replace_the_administrator() -> Resul
 
     // While another item blocks, a cutover waits only briefly for the comparison, so it may also
     // report rows as pending.
-    env.cutover("desk --accounts app --dry-run", &[61555]).await?;
+    env.cutover("desk --accounts app --dry-run --accept-items=substitutes,untried", &[61555])
+        .await?;
     let refused = env.json("cutover desk --accounts app --quiet-time 200ms").await?;
     ensure!(
         refused["cutover"]["cause"] == "not-ready" && refused.to_string().contains("61555"),

@@ -12,7 +12,7 @@ use crate::cutover::fixture::{
 const ENABLED_EVENTS: &str =
     "SELECT COUNT(*) FROM information_schema.events WHERE status = 'ENABLED'";
 /// The library has no account of an application, and the defaults of MySQL and MariaDB differ.
-const ACROSS_FLAVORS: &str = "--block external --accept-items=settings";
+const ACROSS_FLAVORS: &str = "--block external --accept-items=substitutes,settings";
 
 /// Returns the output of a command that must fail with `text`.
 async fn refuses(env: &Environment, line: &str, text: &str) -> Result<String> {

@@ -83,14 +83,14 @@ async fn from_urls_to_cutover(target: impl Into<Version>, accept: &str) -> Resul
 
 #[tokio::test]
 async fn mysql_with_foreign_keys_views_and_triggers_moves_to_mariadb() -> Result<()> {
-    from_urls_to_cutover(ServerKind::MariaDb, "--accept-items=settings").await
+    from_urls_to_cutover(ServerKind::MariaDb, "--accept-items=substitutes,settings").await
 }
 
 #[tokio::test]
 #[ignore = "needs TiDB"]
 async fn mysql_moves_to_tidb() -> Result<()> {
     // TiDB has no triggers.
-    from_urls_to_cutover(Version::TIDB, "--accept-items=settings,objects").await
+    from_urls_to_cutover(Version::TIDB, "--accept-items=substitutes,settings,objects").await
 }
 
 #[tokio::test]

@@ -103,7 +103,13 @@ async fn the_primary_is_neither_scanned_nor_locked(kind: ServerKind) -> Result<(
 
     let cutover = shop
         .dmctl()
-        .run(&["cutover", "shop", "--no-reverse", "--accept-items=settings", "--output=table"])
+        .run(&[
+            "cutover",
+            "shop",
+            "--no-reverse",
+            "--accept-items=readers,substitutes,settings",
+            "--output=table",
+        ])
         .await?;
     ensure!(cutover.code == Some(0), "{}", cutover.stdout);
 

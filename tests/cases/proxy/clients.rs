@@ -36,14 +36,24 @@ async fn between_mariadb_servers() -> Result<()> {
 /// The checklist reports the queries with which Connector/J reads its first server's own variables.
 #[tokio::test(flavor = "multi_thread")]
 async fn between_mariadb_and_mysql() -> Result<()> {
-    Box::pin(notice_nothing(MARIADB, MYSQL, 4, "--reverse --accept-items=settings,statements"))
-        .await
+    Box::pin(notice_nothing(
+        MARIADB,
+        MYSQL,
+        4,
+        "--reverse --accept-items=substitutes,settings,statements",
+    ))
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn between_mysql_and_mariadb() -> Result<()> {
-    Box::pin(notice_nothing(MYSQL, MARIADB, 4, "--reverse --accept-items=settings,statements"))
-        .await
+    Box::pin(notice_nothing(
+        MYSQL,
+        MARIADB,
+        4,
+        "--reverse --accept-items=substitutes,settings,statements",
+    ))
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -53,7 +63,7 @@ async fn from_mysql_on_its_own_tidb() -> Result<()> {
         MYSQL,
         Version::TIDB,
         1,
-        "--no-reverse --accept-items=settings,statements",
+        "--no-reverse --accept-items=substitutes,settings,statements",
     ))
     .await
 }

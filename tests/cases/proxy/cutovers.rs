@@ -56,14 +56,14 @@ async fn from_mariadb_to_mysql_with_a_password_that_is_added_later() -> Result<(
 
     let proxy = Proxy::start(&shop.cluster, "shop", "a", &["--password-file", "passwords"]).await?;
     let mut early = connect(&proxy).await?;
-    let report = shop.json("cutover shop --dry-run --accept-items=settings").await?;
+    let report = shop.json("cutover shop --dry-run --accept-items=substitutes,settings").await?;
     ensure!(
         report["result"] == false && report.to_string().contains("--password-file"),
         "{report}"
     );
 
     std::fs::write(&file, format!("app:{PASSWORD}\n"))?;
-    there_and_back(&shop, &[&proxy], "--accept-items=settings").await?;
+    there_and_back(&shop, &[&proxy], "--accept-items=substitutes,settings").await?;
     ensure!(is_on(&mut early, &shop.target).await?);
 
     Ok(())

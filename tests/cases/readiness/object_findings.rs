@@ -52,8 +52,11 @@ async fn only_what_gets_worse_in_mysql_blocks() -> Result<()> {
     env.json("prepare shop --yes --adopt").await?;
     expect(env, "shop", &[]).await?;
 
-    env.cutover("shop --block external --accept-items=settings --watch 0s --max-downtime 60s", &[])
-        .await?;
+    env.cutover(
+        "shop --block external --accept-items=substitutes,settings --watch 0s --max-downtime 60s",
+        &[],
+    )
+    .await?;
     run(&env.target, "INSERT INTO shop.product VALUES (1, 1); CALL shop.shadowed").await?;
     let keys = "SELECT COUNT(*) FROM information_schema.referential_constraints \
                 WHERE constraint_schema = 'shop'";
@@ -80,7 +83,8 @@ async fn old_views_do_not_block(env: &Environment, id: &str, source: &Server) ->
         "{findings}"
     );
 
-    env.cutover("old --accept-items=settings --watch 0s --max-downtime 60s", &[]).await?;
+    env.cutover("old --accept-items=substitutes,settings --watch 0s --max-downtime 60s", &[])
+        .await?;
     ensure!(env.target.number("SELECT id FROM old.working").await? == 1);
 
     Ok(())

@@ -142,7 +142,8 @@ async fn cut_over(target: Version, n_orders: u64) -> Result<Environment> {
     tokio::try_join!(env.maria.execute_as_root(&account), env.target.execute_as_root(&account))?;
 
     env.migrate("app", &["maria"], "", "").await?;
-    env.cutover("app --no-reverse --accept-items=objects,settings,statements", &[]).await?;
+    env.cutover("app --no-reverse --accept-items=objects,settings,statements,substitutes", &[])
+        .await?;
     Ok(env)
 }
 

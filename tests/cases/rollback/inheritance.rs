@@ -131,7 +131,7 @@ async fn only_changes_are_judged(target: impl Into<Version>) -> Result<()> {
         "GRANT SELECT, RELOAD, LOCK TABLES ON *.* TO backup@localhost",
     ];
     let env = &migrate(target, &statements).await?;
-    succeeds(env, "cutover app --accept-items=settings,accounts,statements").await?;
+    succeeds(env, "cutover app --accept-items=settings,accounts,statements,substitutes").await?;
 
     let dry_run = "rollback app --dry-run --quiet-time 200ms";
     let report = env.json(dry_run).await?;

@@ -14,7 +14,8 @@ use serde_json::Value;
 use crate::cutover::fixture::{Environment, UTF8, checklist, items};
 
 pub(super) const LIMITS: &str = "--quiet-time 200ms --timeout 80s --max-downtime 80s --watch 1ms";
-pub(super) const ACCEPTED: &str = "--accept-items=objects,settings,accounts,statements,rollback";
+pub(super) const ACCEPTED: &str =
+    "--accept-items=objects,settings,accounts,statements,rollback,substitutes";
 
 /// A table, its rows, and what the application does to it in the target.
 const RELEASE: [(&str, &str, &[&str]); 12] = [

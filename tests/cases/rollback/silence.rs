@@ -56,7 +56,7 @@ pub(super) async fn status_shows(env: &Environment, text: &str) -> Result<bool> 
 #[ignore = "needs TiDB"]
 async fn writes_of_root_to_tidb_are_found_before_during_and_after_the_outage() -> Result<()> {
     let env = &migrate(Version::TIDB, &[TABLE]).await?;
-    succeeds(env, "cutover app --accept-items=settings").await?;
+    succeeds(env, "cutover app --accept-items=substitutes,settings").await?;
     let switch = async |value: &str| {
         let sql = format!("SET GLOBAL tidb_enable_stmt_summary = {value}");
         env.target.execute_as_root(&[&sql]).await

@@ -28,7 +28,7 @@ async fn cut_over(target: Server) -> Result<Environment> {
     let options = Options { n_masters: 1, n_workers: 1, ..Options::default() };
     let env = Environment::with_target(async { Ok(target) }, options).await?;
     let env = migrate_in(env, &TABLES).await?;
-    succeeds(&env, "cutover app --accept-items=settings").await?;
+    succeeds(&env, "cutover app --accept-items=substitutes,settings").await?;
 
     Ok(env)
 }

@@ -77,7 +77,9 @@ async fn from_the_urls_to_the_cutover(target: impl Into<Version>) -> Result<()> 
     // TiDB's default `sql_mode` and collation are not MariaDB's.
     let mut cutover =
         vec!["cutover", "app", "--yes", "--max-downtime=1m", "--accept", dm_tests::ONLY_DISCARD];
-    cutover.extend((app.target().version() == Version::TIDB).then_some("--accept-items=settings"));
+    cutover.extend(
+        (app.target().version() == Version::TIDB).then_some("--accept-items=substitutes,settings"),
+    );
     for words in [vec!["prepare", "app", "--yes", "--admin=root"], cutover] {
         let line = app.dmctl().with_finding_ids(&words).await?.join(" ");
         let command =

@@ -62,7 +62,8 @@ pub(super) async fn run(source: Version, target: &Server, name: &str) -> Result<
     drop(replicas);
     job.replicates().await?;
 
-    job.switch("cutover", &format!("--accept={ONLY_DISCARD}")).await?;
+    // A primary lists a dead replica until it next sends an event to it.
+    job.switch("cutover", &format!("--accept={ONLY_DISCARD} --accept-items=readers")).await?;
     for primary in &job.primaries {
         ensure!(job.log_in(primary).await.is_err(), "a former source accepts the application");
     }

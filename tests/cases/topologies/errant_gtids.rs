@@ -170,7 +170,13 @@ async fn harmless_gtids_are_ignored_and_others_need_a_consent() -> Result<()> {
     // The comparison with the replica no longer counts.
     set.consent_to("8:10-12:14-15").await?;
     set.move_to(&[&set.fixture.source]).await?;
-    let cutover = ["cutover", "shop", "--no-reverse", "--accept-items=settings", "--output=table"];
+    let cutover = [
+        "cutover",
+        "shop",
+        "--no-reverse",
+        "--accept-items=readers,substitutes,settings",
+        "--output=table",
+    ];
     let blocked = set.fixture.dmctl().run(&cutover).await?;
     ensure!(blocked.code != Some(0) && blocked.stdout.contains("differ"), "{blocked:?}");
     set.shows("validation report shop", "Row differences: 1 open").await?;

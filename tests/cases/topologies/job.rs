@@ -188,8 +188,11 @@ impl<'a> Job<'a> {
         self.grant_printed(&format!("{line} --dry-run")).await?;
 
         // TiDB's default `sql_mode` and collation are not those of the source.
-        let settings =
-            if self.target.version() == Version::TIDB { "--accept-items=settings" } else { "" };
+        let settings = if self.target.version() == Version::TIDB {
+            "--accept-items=substitutes,settings"
+        } else {
+            ""
+        };
         self.dmctl(&format!("{line} --max-downtime=1m {settings} {flags}")).await
     }
 

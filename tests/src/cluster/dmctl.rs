@@ -17,6 +17,10 @@ use crate::process::binary;
 const LIMIT: Duration = Duration::from_secs(90);
 /// Not a flag of dmctl; see [`Dmctl::with_finding_ids`].
 const ACCEPT_ITEMS: &str = "--accept-items=";
+/// Names besides those of items, for the findings that a change of product brings with it. A test
+/// that accepts only these still notices any other difference of the tables or settings.
+const GROUPS: [(&str, &[u64]); 2] =
+    [("substitutes", &[61567, 61953, 62380, 62382]), ("untried", &[61723, 61724, 63620])];
 /// The flags of a cutover that a dry run for its findings omits. Each has a value.
 const NOT_FOR_DRY_RUN: [&str; 5] =
     ["--output", "--pause-command", "--switch-command", "--resume-command", "--command-timeout"];
@@ -196,10 +200,20 @@ fn dry_run_of(args: &[String], names: &[String]) -> Vec<String> {
 
 fn accept_flag(dry_run: &Value, names: &[String]) -> Option<String> {
     let items = dry_run["checklist"]["items"].as_array()?.iter();
-    let items = items.filter(|item| names.iter().any(|name| item["name"] == name.as_str()));
-    let findings = items.filter_map(|item| item["findings"].as_array()).flatten();
-    let ids: Vec<&str> =
-        findings.filter_map(|finding| finding["id"].as_str()).filter(|id| !id.is_empty()).collect();
+    let is_named = |name: &str| names.iter().any(|named| named == name);
+    let groups = GROUPS.into_iter().filter(|(name, _)| is_named(name));
+    let codes: Vec<u64> = groups.flat_map(|(_, codes)| codes).copied().collect();
+
+    let mut ids = Vec::new();
+    for item in items {
+        for finding in item["findings"].as_array().into_iter().flatten() {
+            if is_named(item["name"].as_str()?) || codes.iter().any(|code| finding["code"] == *code)
+            {
+                ids.extend(finding["id"].as_str().filter(|id| !id.is_empty()));
+            }
+        }
+    }
+
     (!ids.is_empty()).then(|| format!("--accept={}", ids.join(",")))
 }
 

@@ -26,7 +26,7 @@ const TABLE: &str = "CREATE TABLE app.t (id INT AUTO_INCREMENT PRIMARY KEY, k IN
 const CHECKSUM: &str =
     "SELECT CONCAT(COUNT(*), ' ', SUM(CRC32(CONCAT_WS(',', id, k, c, pad)))) FROM app.t";
 /// The defaults of MySQL and TiDB differ.
-const ACCEPTED: &str = "--accept-items=accounts,schema,settings";
+const ACCEPTED: &str = "--accept-items=accounts,settings,substitutes";
 
 /// # Errors
 /// A program, the cutover or the rollback fails, or the former source ends with other rows than the

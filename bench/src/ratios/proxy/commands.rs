@@ -51,7 +51,7 @@ pub async fn run(out: &mut dyn Write, verdicts: &mut Verdicts) -> Result<()> {
         let cluster = &deployment.cluster;
         let sessions = deployment.connect(n_clients).await?;
         let flags =
-            ["--dry-run", "--recompare", "--accept-items=accounts,schema,settings,rollback"];
+            ["--dry-run", "--recompare", "--accept-items=accounts,settings,substitutes,rollback"];
         cut_over(cluster, "cutover", &flags).await?;
 
         let application = Application::default();

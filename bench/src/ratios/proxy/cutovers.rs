@@ -40,12 +40,14 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
             Pair::Mysql | Pair::Mariadb => (n_repetitions, &["--reverse"], &servers[..]),
             Pair::MariadbMysql => (
                 n_repetitions,
-                &["--reverse", "--accept-items=accounts,schema,settings"],
+                &["--reverse", "--accept-items=accounts,settings,substitutes"],
                 &servers[..],
             ),
-            Pair::MysqlTidb => {
-                (1, &["--no-reverse", "--accept-items=accounts,schema,settings"], &servers[1..])
-            }
+            Pair::MysqlTidb => (
+                1,
+                &["--no-reverse", "--accept-items=accounts,settings,substitutes"],
+                &servers[1..],
+            ),
         };
 
         let what = format!("dm-proxy, {} to {}", servers[0].version(), servers[1].version());

@@ -242,7 +242,7 @@ impl Migration<'_> {
         // With the default, a long pause would undo the cutover instead of being measured.
         let mut args = vec!["cutover", "app", "--max-downtime=5m"];
         if self.target.version() == Version::TIDB {
-            args.push("--accept-items=accounts,schema,settings");
+            args.push("--accept-items=accounts,settings,substitutes");
         }
 
         let began = Instant::now();
