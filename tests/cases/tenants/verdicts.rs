@@ -197,7 +197,11 @@ async fn an_archive_is_valid_and_an_incompatible_and_a_renamed_table_block() -> 
     app.target()
         .execute(&["ALTER TABLE app.purchases ADD KEY mine (n)", "DROP TABLE app.orders"])
         .await?;
-    let (is_done, output) = cut_over_after(&app, &[], 3, "DO 0").await?;
+
+    // `log` still has its kept rows.
+    let text = checklist(&app, &["61526-"]).await?;
+    ensure!(!text.contains("63284"), "{text}");
+    let (is_done, output) = cut_over_after(&app, &["--accept-items=data"], 3, "DO 0").await?;
     ensure!(is_done, "{output}");
 
     Ok(())
