@@ -7,7 +7,7 @@
 //! A departure is *pending* while the sweep has yet to delete its rows.
 
 mod deleter;
-pub(crate) mod foreign_rows;
+mod foreign_rows;
 mod shards;
 
 use std::time::Duration;

@@ -4,18 +4,19 @@
 //! *foreign* rows, such as those of another task or of an application. An `Obstacle` is a reason to
 //! suspect that a table has some. The word has nothing to do with foreign keys.
 
-use dm_config::subtask::copy_rules::CopyRules;
-use dm_model::{SourceId, TableName, quoting::literal};
-use dm_mysql::{Error, Result};
+use dm_model::TableName;
+use dm_mysql::Result;
 use dm_validation::{
     record::{Difference, OtherWriter, TableState, TableStatus},
     sweep::Obstacle,
 };
 
-use super::{SweepStore, rows};
+use super::SweepStore;
 use crate::{
-    error::StoreError,
-    fence::tables::{DIFFERENCE, FACT, TABLE_CHECK, TABLE_DEF, VALIDATION_TABLE},
+    fence::{
+        selection::other_tasks,
+        tables::{DIFFERENCE, TABLE_CHECK, VALIDATION_TABLE},
+    },
     validation::decode,
 };
 
@@ -77,58 +78,4 @@ impl SweepStore<'_> {
     async fn other_tasks(&mut self) -> Result<Vec<(TableName, String)>> {
         other_tasks(&mut self.conn, &self.config.meta_schema, self.config.id.task.as_str()).await
     }
-}
-
-/// The target tables of all other tasks, in each meta schema that DM's user can see. A stopped
-/// task counts too, because its rows stay.
-pub(crate) async fn other_tasks(
-    conn: &mut mysql_async::Conn,
-    meta_schema: &str,
-    own_task: &str,
-) -> Result<Vec<(TableName, String)>> {
-    let schemas = format!(
-        "SELECT table_schema FROM information_schema.columns \
-         WHERE table_name = '{FACT}' AND column_name = 'selection'"
-    );
-    let mut found = Vec::new();
-
-    for schema in rows::<String>(conn, &schemas).await? {
-        // In another meta schema, a task of our name is another task. No task has the empty
-        // name.
-        let is_own_schema = schema.eq_ignore_ascii_case(meta_schema);
-        let own = literal(if is_own_schema { own_task } else { "" });
-        let facts = TableName::new(&schema, FACT);
-        let sql = format!(
-            "SELECT task, source, COALESCE(JSON_EXTRACT(selection, '$.rules'), listed_rules) \
-             FROM {facts} WHERE task <> {own}"
-        );
-
-        let subtasks: Vec<(String, String, Option<String>)> = rows(conn, &sql).await?;
-        for (task, source, rules) in subtasks {
-            let sql = format!(
-                "SELECT DISTINCT src_schema, src_table FROM {} \
-                 WHERE task = {} AND source = {} AND src_table <> ''",
-                TableName::new(&schema, TABLE_DEF),
-                literal(&task),
-                literal(&source)
-            );
-            let tables = rows(conn, &sql).await?;
-            let tables = tables.into_iter().map(|(schema, table)| TableName { schema, table });
-
-            // Only a task without routes stores no rules.
-            let targets = match rules {
-                Some(text) => decode::<CopyRules>(FACT, "selection", &text)?
-                    .targets_of(&SourceId::parse(source).map_err(corrupt)?, tables)
-                    .map_err(corrupt)?,
-                None => tables.collect(),
-            };
-            found.extend(targets.into_iter().map(|it| (it, task.clone())));
-        }
-    }
-
-    Ok(found)
-}
-
-fn corrupt(cause: impl ToString) -> Error {
-    StoreError::CorruptMeta { table: FACT, column: "selection", text: cause.to_string() }.into()
 }

@@ -13,7 +13,7 @@ use mysql_async::{Conn, prelude::Queryable};
 use tracing::warn;
 
 use super::{DdlPiece, packet::SCHEMA_EXISTS};
-use crate::{fence::FenceTarget, sweep::foreign_rows::other_tasks};
+use crate::fence::{FenceTarget, selection::other_tasks};
 
 /// What runs next for a guarded piece.
 pub(super) enum Next {

@@ -7,14 +7,20 @@
 //! An *excluded shard* is a table that earlier rules have migrated, and that the present rules no
 //! longer select. Its rows stay in the target, too.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use dm_config::subtask::copy_rules::CopyRules;
 use dm_fence::Existence;
 use dm_model::{SourceId, TableName, quoting::literal};
-use dm_mysql::{Error, Result, catalog::schema, error_number};
+use dm_mysql::{Error, Result, catalog::schema, error_number, query::typed};
 use dm_rules::{other_sources::ExcludedShard, reference};
-use mysql_async::{Conn, Row, prelude::Queryable};
+use mysql_async::{
+    Conn, Row,
+    prelude::{FromRow, Queryable},
+};
 use serde::{Deserialize, Serialize};
 
 use super::table_def;
@@ -23,7 +29,7 @@ use crate::{
     fence::{
         FenceTarget, SqlWrite,
         row::{column, json_column, json_literal},
-        tables::FACT,
+        tables::{FACT, TABLE_DEF},
     },
 };
 
@@ -244,6 +250,65 @@ async fn read(
     rows.iter()
         .map(|row| Ok((column(row, FACT, 0, "source")?, json_column(row, FACT, 1, COLUMN)?)))
         .collect()
+}
+
+/// The target tables of all other tasks, in each meta schema that DM's user can see. A stopped
+/// task counts too, because its rows stay.
+pub(crate) async fn other_tasks(
+    conn: &mut Conn,
+    meta_schema: &str,
+    own_task: &str,
+) -> Result<Vec<(TableName, String)>> {
+    let schemas = format!(
+        "SELECT table_schema FROM information_schema.columns \
+         WHERE table_name = '{FACT}' AND column_name = 'selection'"
+    );
+    let mut found = Vec::new();
+
+    for schema in rows::<String>(conn, &schemas).await? {
+        // In another meta schema, a task of our name is another task. No task has the empty name.
+        let is_own_schema = schema.eq_ignore_ascii_case(meta_schema);
+        let own = literal(if is_own_schema { own_task } else { "" });
+        let facts = TableName::new(&schema, FACT);
+        let sql = format!(
+            "SELECT task, source, COALESCE(JSON_EXTRACT(selection, '$.rules'), listed_rules) \
+             FROM {facts} WHERE task <> {own}"
+        );
+
+        let subtasks: Vec<(String, String, Option<String>)> = rows(conn, &sql).await?;
+        for (task, source, rules) in subtasks {
+            let sql = format!(
+                "SELECT DISTINCT src_schema, src_table FROM {} \
+                 WHERE task = {} AND source = {} AND src_table <> ''",
+                TableName::new(&schema, TABLE_DEF),
+                literal(&task),
+                literal(&source)
+            );
+            let tables = rows(conn, &sql).await?;
+            let tables = tables.into_iter().map(|(schema, table)| TableName { schema, table });
+
+            // Only a task without routes stores no rules.
+            let targets = match rules {
+                Some(text) => serde_json::from_str::<CopyRules>(&text)
+                    .map_err(corrupt)?
+                    .targets_of(&SourceId::parse(source).map_err(corrupt)?, tables)
+                    .map_err(corrupt)?,
+                None => tables.collect(),
+            };
+            found.extend(targets.into_iter().map(|it| (it, task.clone())));
+        }
+    }
+
+    Ok(found)
+}
+
+async fn rows<T: FromRow>(conn: &mut Conn, sql: &str) -> Result<Vec<T>> {
+    // As long as an applier waits for an answer.
+    const LIMIT: Duration = Duration::from_secs(300);
+
+    let answer = tokio::time::timeout(LIMIT, typed::rows(conn, sql)).await;
+    let rows = answer.map_err(|_| Error::Timeout { seconds: LIMIT.as_secs() })?;
+    rows.map_err(Error::query("read the tables of other tasks"))
 }
 
 fn corrupt(cause: impl ToString) -> Error {
