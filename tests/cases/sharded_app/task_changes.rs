@@ -237,7 +237,12 @@ async fn a_table_is_renamed_into_the_task_leaves_it_and_returns() -> Result<()> 
     merge.task("start-task", 2, "orders|live").await?;
     merge.settle("orders").await?;
 
+    // The rows were excluded, so each shard waits for the operator.
     merge.app.on_all("RENAME TABLE staged TO live").await?;
+    for source in ["s0", "s1"] {
+        merge.prints(&format!("query-status app -s {source}"), "63600").await?;
+    }
+    merge.ok("table copy app app.live").await?;
     merge.settle("orders|live").await?;
 
     merge.ok("stop-task app").await?;
