@@ -19,9 +19,10 @@ use dm_cutover_rules::{
 };
 use dm_ddl::{Capabilities, CollationPolicy};
 use dm_model::{
-    Platform, Product, TableName,
+    Product, TableName,
     human::{plural, short_list, short_list_of_clauses},
     quoting::quote_identifier,
+    server::Platform,
 };
 use dm_mysql::{Connector, Purpose, ServerFacts, capabilities};
 use dm_rules::table_ids::IdMode;
