@@ -207,10 +207,10 @@ pub(super) async fn has_run(subtask: &SubtaskConfig) -> Result<bool, Error> {
     }
 
     let mut conn = meta.connector().connect().await?;
-    let of_original = original_checkpoint::tables::read_global(&mut conn, &meta).await?;
+    let of_original = original_checkpoint::tables::read(&mut conn, &meta).await?;
     let _closed = conn.disconnect().await;
 
-    Ok(of_original.is_some())
+    Ok(of_original.global.is_some() || of_original.load.is_some())
 }
 
 async fn limited<T>(source_and_target: impl Future<Output = Result<T, Error>>) -> Seen<T> {
