@@ -7,6 +7,7 @@
 //! contain the server's own log.
 
 pub mod delay_proxy;
+pub mod greeting;
 pub mod haproxy;
 pub mod lossy_proxy;
 pub mod mysqldump;
@@ -180,7 +181,7 @@ impl Server {
             port: self.port(),
             user: user.to_owned(),
             password: Password(password.to_owned()),
-            // Many tests put a proxy in between, which reads the packets.
+            // Tests of the logins cover both cases, and the others save the handshake.
             disables_tls: true,
             ..Default::default()
         }

@@ -397,6 +397,7 @@ async fn missing_privileges_are_reported() -> Result<()> {
         .await?;
     dmctl.ok(&["stop-task", "rights"]).await?;
     dmctl.ok(&["operate-source", "stop", "reader"]).await?;
+    fixture.at_target(&["DROP DATABASE rights"]).await?;
 
     let text = fixture.task("rights2", "all", &["src"], "rights").replace("\"dm\"", "\"writer\"");
     let file = fixture.file("rights2.yaml", &text)?;

@@ -130,6 +130,7 @@ async fn forward(
 ) -> std::io::Result<()> {
     let mut server = TcpStream::connect(("127.0.0.1", port)).await?;
     client.set_nodelay(true).and(server.set_nodelay(true))?;
+    dm_tests::server::greeting::withhold_tls(&mut server, &mut client).await?;
 
     let (mut from_client, mut to_client) = client.split();
     let (mut from_server, mut to_server) = server.split();

@@ -85,10 +85,14 @@ async fn roles_and_the_audit_log_apply() -> Result<()> {
     let dmctl = dmctl.with_flags(vec![format!("--token-file={}", file.display())]);
     api.expect(401, "GET tasks", NO_BODY).await?;
 
+    // The first task has filled the target's table.
+    let mut second = databases.task_object("second");
+    second["source_config"]["full_migrate_conf"] = json!({"on_duplicate_logical": "replace"});
+
     for (role, status) in [("viewer", 403), ("operator", 201)] {
         let secret = token(dmctl.ok(&["access", "create-token", role, "--role", role]).await?)?;
         api.curl_flags = vec!["-H".into(), format!("Authorization: Bearer {secret}")];
-        api.expect(status, "POST tasks", &json!({"task": databases.task_object("second")})).await?;
+        api.expect(status, "POST tasks", &json!({"task": second})).await?;
         api.expect(403, "POST /apis/v1alpha1/commands/ListConfigs", NO_BODY).await?;
         api.expect(403, "DELETE sources/s1?force=true", NO_BODY).await?;
         assert_eq!(

@@ -51,6 +51,7 @@ impl Proxy {
 
     async fn relay(self: Arc<Self>, mut client: TcpStream, port: u16) -> Result<()> {
         let mut server = TcpStream::connect(("127.0.0.1", port)).await?;
+        dm_tests::server::greeting::withhold_tls(&mut server, &mut client).await?;
         let (mut from_client, mut to_client) = client.split();
         let (mut from_server, mut to_server) = server.split();
         let requests = async {

@@ -158,6 +158,7 @@ async fn relay(
     let mut server = TcpStream::connect(server).await?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
+    super::greeting::withhold_tls(&mut server, &mut client).await?;
 
     let (mut client_read, mut client_write) = client.split();
     let (mut server_read, mut server_write) = server.split();

@@ -134,14 +134,15 @@ impl Drop for SourceProxy {
 }
 
 async fn relay(
-    client: TcpStream,
+    mut client: TcpStream,
     server: u16,
     plan: Arc<Mutex<Option<Plan>>>,
     mut held: watch::Receiver<Option<&'static str>>,
 ) -> Result<()> {
-    let server = TcpStream::connect(("127.0.0.1", server)).await?;
+    let mut server = TcpStream::connect(("127.0.0.1", server)).await?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
+    super::greeting::withhold_tls(&mut server, &mut client).await?;
 
     let (mut client_read, mut client_write) = client.into_split();
     let (mut server_read, mut server_write) = server.into_split();

@@ -158,6 +158,7 @@ async fn relay(mut client: TcpStream, mysql_port: u16, script: Arc<Mutex<Script>
     let mut server = TcpStream::connect((Ipv4Addr::LOCALHOST, mysql_port)).await?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
+    super::greeting::withhold_tls(&mut server, &mut client).await?;
 
     let (mut from_client, mut to_client) = client.split();
     let (mut from_server, mut to_server) = server.split();

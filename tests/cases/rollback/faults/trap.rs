@@ -47,6 +47,7 @@ async fn relay(mut client: TcpStream, server_port: u16, trigger: Trigger) -> Res
     let mut server = TcpStream::connect(("127.0.0.1", server_port)).await?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
+    dm_tests::server::greeting::withhold_tls(&mut server, &mut client).await?;
     let (mut from_client, mut to_client) = client.split();
     let (mut from_server, mut to_server) = server.split();
 
