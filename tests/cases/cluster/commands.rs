@@ -820,7 +820,7 @@ async fn a_new_copy_refuses_rows_that_the_task_has_not_written() -> Result<()> {
     )?;
     assert_eq!(fixture.target.text("SELECT name FROM app.users").await?, "old");
 
-    let decided = text.replace("pool-size: 2", "on-duplicate-logical: replace");
+    let decided = text.replace("pool-size: 2", "on-duplicate-logical: auto");
     dmctl.ok(&["start-task", &fixture.file("decided.yaml", &decided)?]).await?;
     fixture.wait_stage("t", "Running", "Sync").await?;
     assert_eq!(fixture.target.text("SELECT name FROM app.users").await?, "new");

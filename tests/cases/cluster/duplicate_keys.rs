@@ -136,7 +136,7 @@ async fn older_rows_are_replaced_but_not_those_of_another_shard() -> Result<()> 
             ])
             .await?;
 
-        start_task(&fixture, db, "").await?;
+        start_task(&fixture, db, "auto").await?;
     }
 
     says(&fixture.wait_error("shared").await?, &["60823", "`shared`.`s1`", "key (`number`)"])?;

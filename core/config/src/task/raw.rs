@@ -257,8 +257,9 @@ pub struct Load {
     pub sorting_dir_physical: Option<String>,
     /// Only `logical` (also spelled `sql` or `loader`) is supported. Default: `logical`.
     pub import_mode: Option<String>,
-    /// What a duplicate key causes: `error`, `replace`, `ignore`, or `auto`, which stops if two
-    /// copied rows collide, and refuses to begin in a table that has other rows. Default: `auto`.
+    /// What a duplicate key causes: `error`, `replace`, `ignore`, or `auto`, which replaces rows
+    /// from before the task and stops if two copied rows collide. Without this key, the precheck
+    /// refuses target tables that have rows. Default: `auto`.
     pub on_duplicate_logical: Option<String>,
     /// The older name of `on-duplicate-logical`. Default: `auto`.
     pub on_duplicate: Option<String>,

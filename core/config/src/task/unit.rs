@@ -104,6 +104,9 @@ pub struct LoadOptions {
     pub escape_backslash: bool,
     pub import_mode: ImportMode,
     pub on_duplicate_logical: OnDuplicate,
+    /// The task sets that key, even if to its default, and so accepts a target that has rows.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_on_duplicate: bool,
     pub defer_indexes: DeferIndexes,
     pub on_duplicate_physical: OnDuplicatePhysical,
     pub disk_quota_physical_bytes: u64,
@@ -234,6 +237,7 @@ impl LoadOptions {
             sorting_dir_physical,
             escape_backslash: raw.escape_backslash.unwrap_or(true),
             import_mode,
+            has_on_duplicate: on_duplicate.is_some(),
             on_duplicate_logical: one_of(on_duplicate, OnDuplicate::Auto, OnDuplicate::parse)
                 .map_err(|text| Error::OnDuplicate { text })?,
             defer_indexes: one_of(raw.defer_indexes, DeferIndexes::Auto, DeferIndexes::parse)

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use dm_config::{SubtaskConfig, db::DbConfig, task::OnDuplicate};
+use dm_config::{SubtaskConfig, db::DbConfig};
 use dm_model::TableName;
 use dm_mysql::{Connector, Purpose, Result, schema};
 use dm_store::fence::records::selection;
@@ -19,9 +19,9 @@ pub(super) const NAME: &str = "target rows check";
 const REMAIN: &str = "Rows that the source lacks will remain. Unless you want that, stop the task \
                       if it runs, empty these tables, and start it with `--remove-meta`.";
 const DECIDE: &str = "The copy would replace the rows that have the same keys. Empty these \
-                      tables, or route the source's tables elsewhere. To copy anyway, add \
-                      `loader: {on-duplicate-logical: replace}` to each entry of \
-                      `mysql-instances`; `error` stops at a duplicate key instead.";
+                      tables, or route the source's tables elsewhere. To replace those rows, set \
+                      `on-duplicate-logical: auto` in the `loader` of each entry of \
+                      `mysql-instances`.";
 
 pub(super) async fn find(
     target: &DbConfig,
@@ -70,7 +70,7 @@ pub(super) async fn find(
         let is_recorded = stored.as_ref().is_some_and(|it| it.contains_key(&subtask.id.source));
         if has_run && !is_recorded {
             own.extend(filled);
-        } else if subtask.load.on_duplicate_logical == OnDuplicate::Auto {
+        } else if !subtask.load.has_on_duplicate {
             undecided.extend(filled);
         }
     }
