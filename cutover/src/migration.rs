@@ -260,7 +260,7 @@ impl Source {
         is_in_target: impl Fn(&TableName) -> bool,
     ) {
         let mut config = self.config.clone();
-        config.choose_real_tables(all, &self.rules.block_allow);
+        config.real_tables = config.real_tables_among(all, &self.rules.block_allow);
         config.real_tables.retain(is_in_target);
         *self.online_ddl.lock() = config.tool_patterns();
     }

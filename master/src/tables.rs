@@ -43,7 +43,7 @@ pub(crate) async fn replicated(subtask: &SubtaskConfig) -> Result<BTreeSet<Table
     let names: Vec<TableName> =
         entries.into_iter().filter(|entry| entry.is_table()).map(|entry| entry.name).collect();
     let mut subtask = subtask.clone();
-    subtask.choose_real_tables(&names, &block_allow);
+    subtask.real_tables = subtask.real_tables_among(&names, &block_allow);
 
     Ok(subtask.taken_in(names)?)
 }

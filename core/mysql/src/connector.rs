@@ -323,8 +323,8 @@ enum Learned {
 }
 
 impl Learned {
-    /// The library does not report that a server offers TLS. So our own login looks again after this
-    /// time, which is shorter than a restart that enables TLS.
+    /// The library does not report that a server offers TLS. So our own login looks again after
+    /// this time, which is shorter than a restart that enables TLS.
     const UNENCRYPTED_FOR: Duration = Duration::from_secs(2);
 
     /// The library's options for `config`; `None` if we have to log in ourselves.

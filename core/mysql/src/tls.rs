@@ -5,8 +5,8 @@
 //! the certificates that MySQL and several clouds create contain no host name. Users can require
 //! names (`cert-allowed-cn`) or the host's name (`ssl-verify-identity`). Public authorities sign
 //! certificates for anybody, so with them the host's name is always checked. `ssl-skip-verify`
-//! turns all of this off, as does the default, `PREFERRED`. For MySQL's certificates, see the MySQL manual, "Configuring MySQL to Use
-//! Encrypted Connections".
+//! turns all of this off, as does the default, `PREFERRED`. For MySQL's certificates, see the MySQL
+//! manual, "Configuring MySQL to Use Encrypted Connections".
 
 use std::sync::{Arc, Once};
 

@@ -107,7 +107,7 @@ fn numbering(shard: &Shard, target: &ShownTable) -> Option<SchemaDifference> {
     let (_, other) = target.counted_groups()?;
     let describe = |groups: &[String]| match groups {
         [] => "across the whole table".to_owned(),
-        _ => format!("from 1 for each {}", list(groups.iter().map(|it| quote_identifier(it)))),
+        _ => format!("from 1 for each {}", list(groups.iter().map(|name| quote_identifier(name)))),
     };
 
     (own != other).then(|| SchemaDifference {

@@ -89,8 +89,8 @@ impl Data {
             })
         };
         let (stale, unrelated): (Vec<_>, Vec<_>) =
-            inventory.foreign_tables.iter().partition(|it| {
-                let excluded = inventory.excluded.get(&inventory.key(it));
+            inventory.foreign_tables.iter().partition(|table| {
+                let excluded = inventory.excluded.get(&inventory.key(table));
                 excluded.is_some_and(|tables| !tables.iter().all(is_filled_by_another))
             });
 

@@ -159,11 +159,11 @@ impl Departed {
         findings.extend(self.unwanted_rows(migration));
 
         // The id ignores the counts, which the next TRUNCATE changes.
-        let kept = || self.leftovers.iter().filter(|it| it.is_intended);
+        let kept = || self.leftovers.iter().filter(|rows| rows.is_intended);
         findings.extend(counts(kept()).map(|tables| {
             let severity = migration.options.difference_severity();
             let finding = ProofProblem::KeptRows { tables }.to_finding(severity);
-            finding.about(kept().map(|it| &it.omissions.target))
+            finding.about(kept().map(|rows| &rows.omissions.target))
         }));
 
         let departed = self.absent_shards(migration, inventory);

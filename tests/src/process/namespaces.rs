@@ -6,7 +6,7 @@ use std::env;
 use anyhow::{Context, Result, ensure};
 use tokio::process::Command;
 
-/// An address of the test's network that is not a loopback address, so DM takes it for another host.
+/// An address of the test's network that DM takes for another host.
 pub const OTHER_HOST: &str = "192.0.2.1";
 
 const IS_INSIDE: &str = "DM_IN_NAMESPACES";

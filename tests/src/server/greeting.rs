@@ -9,8 +9,8 @@ use tokio::{
 
 /// `CLIENT_SSL`, in the second byte of the capability flags.
 const SSL_FLAG: u8 = 0x08;
-/// From the end of the server's version to that byte: its terminator, the connection ID, eight bytes
-/// of the nonce, a filler and the first byte of the flags.
+/// From the end of the server's version to that byte: its terminator, the connection ID, eight
+/// bytes of the nonce, a filler and the first byte of the flags.
 const FLAG_OFFSET: usize = 1 + 4 + 8 + 1 + 1;
 
 /// Forwards the server's first packet, without its offer of TLS.

@@ -17,7 +17,7 @@ use dm_model::{
 use dm_row::{literal, mapping};
 use dm_translate::TranslationRefusal;
 
-use crate::source::xa::Xid;
+use crate::{source::xa::Xid, table_stream::WITHHELD};
 
 /// A cascade reaches a table through one that is not finished. Only a new foreign key or a crash
 /// leads to that. The table's rows are then deleted and copied again, so no other error may have
@@ -27,9 +27,6 @@ pub(crate) const INCOMPLETE_CASCADE: u32 = 60039;
 pub(crate) const UNLOGGED_SHARD: u32 = 63242;
 /// The coordinator copies the tables of the statement, so no other error may have this code.
 pub(crate) const REFILLED: u32 = 63520;
-/// The coordinator suspends the table, and never copies it by itself, so no other error may have
-/// this code.
-pub(crate) const WITHHELD: u32 = 63600;
 const SKIP: &str =
     "use `binlog skip` or `binlog replace` for this statement, or filter it in the task";
 

@@ -12,7 +12,11 @@ use dm_model::{BinlogPosition, Location, TableName, UnixMillis, error::Report};
 use dm_schema::is_schema;
 use serde::{Deserialize, Serialize};
 
-use crate::{source::ddl_session::DdlSession, stop::WITHHELD};
+use crate::source::ddl_session::DdlSession;
+
+/// The number of the [`Code`](dm_model::error::Code) with which the coordinator suspends a table
+/// that it never copies by itself. No other error may have it.
+pub(crate) const WITHHELD: u32 = 63600;
 
 /// A *detached* table: one that the main stream does not apply, because it is suspended, being
 /// copied, or applied by a catch-up stream.

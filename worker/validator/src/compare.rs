@@ -293,8 +293,8 @@ pub(crate) async fn verify_premises(
     let mut is_current = entry
         .plan_of(plan.scope, comparison.shards.clone(), subtask, &mut checkout.servers)
         .await?
-        .map(|it| {
-            it.with_virtual_columns(|name| plan.virtual_columns.iter().any(|own| own == name))
+        .map(|planned| {
+            planned.with_virtual_columns(|name| plan.virtual_columns.iter().any(|own| own == name))
         })
         .is_ok_and(|it| it.plan == *plan);
     let membership = membership(subtask, &mut checkout.servers.target).await?;

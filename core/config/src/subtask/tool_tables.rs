@@ -55,10 +55,13 @@ impl SubtaskConfig {
     }
 
     /// Chooses the real tables as a first copy does, from `all` tables of the source or the dump.
-    pub fn choose_real_tables(&mut self, all: &[TableName], allowed: &BlockAllowList) {
+    pub fn real_tables_among(
+        &self,
+        all: &[TableName],
+        allowed: &BlockAllowList,
+    ) -> BTreeSet<TableName> {
         let tools = self.tool_patterns();
-        self.real_tables =
-            tools.iter().flat_map(|tools| tools.without_base_table(all, allowed)).collect();
+        tools.iter().flat_map(|tools| tools.without_base_table(all, allowed)).collect()
     }
 
     /// Returns the `allowed` ones of `all` tables that are left out for their names.

@@ -258,10 +258,10 @@ pub struct Load {
     /// Only `logical` (also spelled `sql` or `loader`) is supported. Default: `logical`.
     pub import_mode: Option<String>,
     /// What a duplicate key causes: `error`, `replace`, `ignore`, or `auto`, which replaces rows
-    /// from before the task and stops if two copied rows collide. Without this key, the precheck
-    /// refuses target tables that have rows. Default: `auto`.
+    /// from before the task and stops if two copied rows collide. Default: as `auto`, but the
+    /// precheck refuses target tables that have rows.
     pub on_duplicate_logical: Option<String>,
-    /// The older name of `on-duplicate-logical`. Default: `auto`.
+    /// The older name of `on-duplicate-logical`. Default: none.
     pub on_duplicate: Option<String>,
     /// Whether tables that the copy creates in MySQL or MariaDB get their non-unique indexes after
     /// their rows: `auto` (tables of 16 MiB or more), `always` or `never`. Default: `auto`.

@@ -74,7 +74,7 @@ pub fn for_own_masters(path: &Path, addrs: &[String]) -> Option<Found> {
     let authorities = addrs.iter().map(|addr| addr.trim_start_matches("http://"));
     let own: Vec<String> = authorities
         .filter(|addr| is_loopback(addr))
-        .filter_map(|addr| addr.to_socket_addrs().ok()?.find(|it| listener::is_of_user(*it, uid)))
+        .filter_map(|addr| addr.to_socket_addrs().ok()?.find(|ip| listener::is_of_user(*ip, uid)))
         .map(|addr| addr.to_string())
         .collect();
 

@@ -16,8 +16,9 @@ pub(crate) fn is_of_user(addr: SocketAddr, uid: u32) -> bool {
     let ip = addr.ip().to_canonical();
     let tables = TABLES.iter().filter_map(|path| File::open(path).ok());
     // Each table has a header, and lists the listening sockets before all connections.
-    let listeners = tables
-        .flat_map(|table| BufReader::new(table).lines().skip(1).map_while(|it| parse(&it.ok()?)));
+    let listeners = tables.flat_map(|table| {
+        BufReader::new(table).lines().skip(1).map_while(|line| parse(&line.ok()?))
+    });
     let users: Vec<u32> = listeners
         .filter(|(bound, _)| bound.port() == addr.port())
         .filter(|(bound, _)| bound.ip() == ip || bound.ip().is_unspecified())

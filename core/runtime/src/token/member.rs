@@ -19,7 +19,7 @@ struct Member {
 }
 
 /// Reads the variables and the token file, which it creates if necessary. This function sets the
-/// fields of `start` that describe the environment. Afterwards the process authenticates to masters.
+/// fields of `start` that describe the environment. Afterwards the process sends its token.
 ///
 /// # Errors
 /// A token is invalid, the file is unusable, or the process would be open to other hosts.

@@ -36,8 +36,6 @@ mod check;
 mod collation;
 pub mod encryption;
 mod expression;
-#[cfg(test)]
-mod hostile_tests;
 mod implicit_keys;
 mod index;
 mod mapping;

@@ -8,6 +8,8 @@
 //! after an ALTER").
 
 pub(crate) mod check_names;
+#[cfg(test)]
+mod hostile_tests;
 pub(crate) mod renamed_tables;
 mod table_ids;
 pub(crate) mod temporary_keys;

@@ -37,7 +37,7 @@ impl TablePlan {
             let sides = || sources.iter().chain([&target]);
             let is_comparable = |side: &ComparisonSide| {
                 side.is_virtual(&name)
-                    && side.column(&name).is_some_and(|it| is_deterministic(side, it))
+                    && side.column(&name).is_some_and(|column| is_deterministic(side, column))
             };
 
             let fields: Option<Vec<_>> =
@@ -81,7 +81,8 @@ fn is_deterministic(side: &ComparisonSide, column: &Column) -> bool {
     while let Some(generated) = reached.get(idx).and_then(|column| column.generated.as_ref()) {
         let words = plain_words(&generated.expression, SqlMode::default());
         for (at, word) in words.iter().enumerate() {
-            let follows = |ahead: usize, text| words.get(at + ahead).is_some_and(|it| it == text);
+            let follows =
+                |ahead: usize, text| words.get(at + ahead).is_some_and(|next| next == text);
             let is_volatile = match word.as_str() {
                 "@" => true,
                 "unix_timestamp" => follows(2, ")"),

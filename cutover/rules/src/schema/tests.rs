@@ -63,7 +63,7 @@ fn auto_increment_must_count_within_the_same_groups() {
              PRIMARY KEY (`y`,`n`){keys}) ENGINE={engine}"
         );
         let server = Capabilities::new(Product::MariaDb);
-        ShownTable::parse(&sql, &TableName::new("s", "t"), &server, |it| it).unwrap()
+        ShownTable::parse(&sql, &TableName::new("s", "t"), &server, |parent| parent).unwrap()
     };
 
     let own_key = ", KEY `n` (`n`)";

@@ -112,7 +112,7 @@ async fn read_tables(
 ) -> Result<Vec<SourceTable>, Error> {
     let mut config = resolved.config.clone();
     let all = dm_subtask::ownership::tool_tables::list(conn, &resolved.rules).await?;
-    config.choose_real_tables(&all, &resolved.rules.block_allow);
+    config.real_tables = config.real_tables_among(&all, &resolved.rules.block_allow);
     config.check_left_out(&all, &resolved.rules.block_allow)?;
 
     let entries = source::list(conn, &resolved.rules, config.tool_patterns().as_ref()).await?;

@@ -17,7 +17,8 @@ use dm_model::{ExponentialBackoff, TableName, UnixMillis, error::Report};
 
 use super::Coordinator;
 use crate::{
-    stop::{INCOMPLETE_CASCADE, REFILLED, RunError, UNLOGGED_SHARD, WITHHELD},
+    stop::{INCOMPLETE_CASCADE, REFILLED, RunError, UNLOGGED_SHARD},
+    table_stream::WITHHELD,
     table_stream::{AutoCopy, TableState},
     tables::catalog::may_join,
 };

@@ -190,8 +190,10 @@ impl Script {
                     ddl.table_defs.iter().map(|entry| entry.table.to_string()).collect();
 
                 // Nearly every CREATE TABLE has a guard, so it is shown only on request.
-                let guard = ddl.guard.as_ref().filter(|_| ddl.origin_sql.contains("/* guard */"));
-                let guard = guard.map(|guard| format!(" {guard:?}")).unwrap_or_default();
+                let guard = match &ddl.guard {
+                    Some(guard) if ddl.origin_sql.contains("/* guard */") => format!(" {guard:?}"),
+                    Some(_) | None => String::new(),
+                };
 
                 format!(
                     "applier {} ddl {}.{} `{}` done [{}] definitions [{}]{guard}",

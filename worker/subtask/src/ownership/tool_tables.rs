@@ -68,7 +68,7 @@ pub async fn list(conn: &mut Conn, rules: &Rules) -> dm_mysql::Result<Vec<TableN
 async fn choose(target: &mut Conn, ownership: &mut Ownership) -> Result<(), EarlyEnd> {
     let all = list_source(ownership).await?;
     let Ownership { config, rules, source, .. } = ownership;
-    config.choose_real_tables(&all, &rules.block_allow);
+    config.real_tables = config.real_tables_among(&all, &rules.block_allow);
 
     for table in std::mem::take(&mut config.real_tables) {
         // A task without a copy, such as a reverse task, can only continue what the target has.

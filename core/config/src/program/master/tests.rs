@@ -17,7 +17,7 @@ fn the_sample_is_a_complete_configuration() {
 
     let master = config.finish("box").unwrap();
     assert_eq!(master.name.as_str(), "master-1");
-    assert_eq!(master.master_addr, ":8261");
+    assert_eq!(master.master_addr, "127.0.0.1:8261");
     assert_eq!(master.data_dir, "default.master-1");
     assert!(matches!(
         master.membership,

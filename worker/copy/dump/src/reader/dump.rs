@@ -155,7 +155,7 @@ impl Dump {
         let allowed = subtask.rules().map_err(Box::new)?.block_allow;
 
         let all: Vec<_> = contents.tables.keys().cloned().collect();
-        subtask.choose_real_tables(&all, &allowed);
+        subtask.real_tables = subtask.real_tables_among(&all, &allowed);
         let left_out = subtask.check_left_out(&all, &allowed)?;
 
         contents.tables.retain(|table, _| !left_out.contains(table));

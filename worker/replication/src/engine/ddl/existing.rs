@@ -160,7 +160,9 @@ impl ExistenceLookup<'_> {
     pub(super) fn existing_around(&self, pieces: &[Piece]) -> Existing {
         let needs_all = |piece: &Piece| {
             matches!(piece.kind(), StatementKind::DropDatabase | StatementKind::AlterDatabase)
-                || piece.database().is_some_and(|it| self.schemas.table_defs.is_schema_dropped(it))
+                || piece
+                    .database()
+                    .is_some_and(|name| self.schemas.table_defs.is_schema_dropped(name))
         };
         if pieces.iter().any(needs_all) {
             return self.of_all_targets();
