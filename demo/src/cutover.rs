@@ -75,6 +75,7 @@ async fn wait_until_synced(env: &Environment) -> Result<()> {
 async fn dmctl(env: &mut Environment, words: &[&str]) -> Result<()> {
     let mut dmctl = Command::new(process::binary("dmctl")?);
     dmctl.arg(format!("--master-addr={}", env.cluster()?.master_addrs().join(",")));
+    dmctl.arg("--token-file").arg(env.cluster()?.token_file());
     dmctl.args(env.dmctl()?.with_finding_ids(words).await?);
 
     let ended = dmctl.current_dir(env.folder()).kill_on_drop(true).output();

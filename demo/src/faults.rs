@@ -110,7 +110,10 @@ pub async fn kill_worker(
 
 /// The prober runs only around a fault, because its writes keep unoptimised masters busy.
 async fn start_prober(env: &mut Environment) -> Result<Prober> {
-    let prober = Prober::start(probe::masters(&env.cluster()?.master_addrs())?);
+    let cluster = env.cluster()?;
+    let token = std::fs::read_to_string(cluster.token_file())?;
+    let masters = probe::masters(&cluster.master_addrs())?.into_iter();
+    let prober = Prober::start(masters.map(|master| master.with_token(token.trim())).collect());
     prober.wait_acks(N_CALM_ACKS, RECOVERY_LIMIT).await?;
     Ok(prober)
 }

@@ -13,12 +13,16 @@ use std::{
 use crate::wait;
 use anyhow::{Context, Result};
 use dm_proto::meta::{PutRequest, meta_client::MetaClient};
+use dm_runtime::token::Bearer;
 use tokio::{
     sync::{Semaphore, watch},
     task::JoinHandle,
     time::MissedTickBehavior,
 };
-use tonic::transport::{Channel, Endpoint};
+use tonic::{
+    Request,
+    transport::{Channel, Endpoint},
+};
 
 const PACE: Duration = Duration::from_millis(5);
 const PUT_LIMIT: Duration = Duration::from_secs(2);
@@ -33,14 +37,17 @@ pub trait Member: Clone + Send + Sync + 'static {
 
 /// A master of ours.
 #[derive(Debug, Clone)]
-pub struct Master(MetaClient<Channel>);
+pub struct Master(MetaClient<Channel>, Bearer);
 
 /// Clients of masters; each connects when it is first asked.
 ///
 /// # Errors
 /// An address is none.
 pub fn masters(addrs: &[String]) -> Result<Vec<Master>> {
-    addrs.iter().map(|addr| Ok(Master(MetaClient::new(channel(addr)?)))).collect()
+    addrs
+        .iter()
+        .map(|addr| Ok(Master(MetaClient::new(channel(addr)?), Bearer::default())))
+        .collect()
 }
 
 /// A connection that is made when it is first used.
@@ -53,6 +60,11 @@ pub fn channel(addr: &str) -> Result<Channel> {
 }
 
 impl Master {
+    /// Sends `token` with the prober's writes.
+    pub fn with_token(self, token: &str) -> Self {
+        Self(self.0, Bearer::new(token))
+    }
+
     pub fn client(&self) -> MetaClient<Channel> {
         self.0.clone()
     }
@@ -60,7 +72,8 @@ impl Master {
 
 impl Member for Master {
     async fn put(&mut self, key: String, value: String) -> Result<()> {
-        self.0.put(PutRequest { key, value, client: String::new(), seq: 0 }).await?;
+        let request = Request::new(PutRequest { key, value, client: String::new(), seq: 0 });
+        self.0.put(self.1.authorize(request)).await?;
         Ok(())
     }
 }

@@ -70,7 +70,8 @@ impl Coded for Denial {
         match self {
             Self::Unauthenticated => code(
                 61030,
-                "Run dmctl as the user of dm-master, or in the group `dm-admin` of the packages. \
+                "Run dmctl as a user who has dm-master's token file: ~/.local/state/dm/token, or \
+                 with the packages /var/lib/dm/token, which the group `dm-admin` can read. \
                  Otherwise pass a token: to dmctl in DM_TOKEN or --token-file, over HTTP as \
                  `Authorization: Bearer`. An admin creates one with `dmctl access create-token`.",
             ),

@@ -173,7 +173,7 @@ impl Change {
         }
         if !leaving.is_empty() {
             let names = short_list(&leaving);
-            self.lines.push(format!("- {names}: no longer replicated; the target keeps the rows"));
+            self.lines.push(format!("- {names}: no longer replicated; any copied rows stay"));
         }
 
         Ok(!(joining.is_empty() && self.added.is_empty()))

@@ -3,8 +3,8 @@
 //! checks, with its fix.
 //!
 //! They are stricter than the task's precheck, which follows: a task file may copy within one
-//! server, or choose to copy into tables that have rows, but in a migration without a task file that is
-//! usually a mistake.
+//! server, or choose to copy into tables that have rows, but in a migration without a task file
+//! that is usually a mistake.
 //!
 //! `dmctl migrate` and the console's wizard run them. `Intent` is what the user wants to do with an
 //! earlier run, such as starting over; it is not the intent of a DDL. `wanted` are the target

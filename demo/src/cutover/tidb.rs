@@ -72,10 +72,12 @@ pub(super) async fn run(env: &mut Environment, console: &Console) -> Result<Clie
 /// task replicates.
 async fn migrate(env: &mut Environment) -> Result<()> {
     let masters = format!("--master-addr={}", env.cluster()?.master_addrs().join(","));
+    let token = format!("--token-file={}", env.cluster()?.token_file().display());
     let url =
         |server: &Server| format!("mysql://{}@127.0.0.1:{}", server.config().user, server.port());
     let args = [
         masters,
+        token,
         "migrate".to_owned(),
         format!("{}/{TASK}", url(env.source(&SHOPS[0])?)),
         url(env.target()),

@@ -142,7 +142,7 @@ async fn older_rows_are_replaced_but_not_those_of_another_shard() -> Result<()> 
     says(&fixture.wait_error("shared").await?, &["60823", "`shared`.`s1`", "key (`number`)"])?;
     says(
         &cutover(&fixture, "apart").await?,
-        &["The cutover is complete", "duplicate keys: 1 of `apart`.`s2`"],
+        &["What remains: Data.", "--accept 61522-", "only one of each: 1 of `apart`.`s2`"],
     )
 }
 

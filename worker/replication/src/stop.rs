@@ -521,7 +521,13 @@ impl RunError {
             }
             other => Report::of(other, Retry::Never),
         };
-        Self::of_ddl_report(report, span, sql)
+
+        let mut stop = Self::of_ddl_report(report, span, sql);
+        // A withheld table does not return to its statement, so there is nothing to skip.
+        if matches!(error, Error::Withheld { .. }) {
+            error.code().workaround.clone_into(&mut stop.report.workaround);
+        }
+        stop
     }
 
     /// An error from elsewhere that belongs to the event at `span`.

@@ -44,7 +44,7 @@ pub struct Capabilities {
     /// Each charset with its default collation.
     pub charsets: BTreeMap<String, String>,
     pub collations: BTreeSet<String>,
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "Encryption::is_absent")]
     pub encryption: Encryption,
 }
 
@@ -61,6 +61,10 @@ pub struct Encryption {
 }
 
 impl Encryption {
+    fn is_absent(&self) -> bool {
+        *self == Self::default()
+    }
+
     /// Whether a table of `database` is encrypted unless it has an option about that.
     pub fn is_default_in(&self, database: &str) -> bool {
         self.is_default != self.exceptions.contains(database)

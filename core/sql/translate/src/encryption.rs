@@ -111,21 +111,21 @@ pub(crate) fn plan(
 fn option_of(piece: &Piece) -> Option<bool> {
     let editor = Editor::new(piece);
     let end = editor.all().end;
-    let runs = match &piece.statement().body {
-        Body::Database(database) => vec![editor.position_after(database.name_span)..end],
+    let mut positions: Vec<usize> = match &piece.statement().body {
+        Body::Database(database) => (editor.position_after(database.name_span)..end).collect(),
         Body::CreateTable(create) if !create.select => {
             let start = create.element_runs.last()?.end + 1;
-            vec![start..editor.find(start..end, &["PARTITION"]).unwrap_or(end)]
+            (start..editor.find(start..end, &["PARTITION"]).unwrap_or(end)).collect()
         }
         _ => {
             let options =
                 piece.clauses().iter().filter(|it| matches!(it.change, Change::Options(_)));
-            options.map(|clause| clause.run.clone()).collect()
+            options.flat_map(|clause| clause.run.clone()).collect()
         }
     };
 
-    let mut names = runs.into_iter().flatten().filter(|at| is_option_name(&editor, *at));
-    match editor.word(editor.value_end(names.next_back()? + 1) - 1).as_str() {
+    positions.retain(|at| is_option_name(&editor, *at));
+    match editor.word(editor.value_end(positions.last()? + 1) - 1).as_str() {
         "Y" | "YES" => Some(true),
         "N" | "NO" => Some(false),
         _ => None,

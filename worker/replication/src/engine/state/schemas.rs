@@ -75,9 +75,8 @@ impl Schemas {
 
         // `unseen` tables were in the source at startup, but have no stored definition. Without a
         // complete stored table list, assume that they exist at this position too.
-        if !config.merges.is_listed
-            && !(config.merges.is_copied && config.merges.targets.is_empty())
-        {
+        let is_unmerged_copy = config.merges.is_copied && config.merges.targets.is_empty();
+        if !config.merges.is_listed && !is_unmerged_copy {
             for table in &config.merges.unseen {
                 // A table without a route stops the run at its first change.
                 let _route = schemas.route(table);
