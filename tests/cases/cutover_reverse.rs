@@ -51,7 +51,11 @@ impl Pair {
             ])
             .await?;
         target
-            .execute_as_root(&["CREATE DATABASE app_other", "GRANT ALL ON `app%`.* TO mover"])
+            .execute_as_root(&[
+                "CREATE DATABASE app_other",
+                "GRANT ALL ON `app%`.* TO mover",
+                "GRANT ALL ON dm_meta.* TO mover",
+            ])
             .await?;
 
         Ok(Self { source, target })

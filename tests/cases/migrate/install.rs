@@ -38,6 +38,7 @@ async fn installed_programs_form_a_cluster_without_flags() -> Result<()> {
         .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/install.sh"))
         .arg(dmctl.parent().context("the build folder")?)
         .env_remove("DM_MASTER_ADDR")
+        .env("XDG_STATE_HOME", folder.path())
         .current_dir(folder.path())
         .kill_on_drop(true)
         .output();
