@@ -232,7 +232,11 @@ async fn the_rows_of_another_task_are_not_deleted() -> Result<()> {
     script(&pair.source, tables).await?;
 
     let task = start(&pair, 1).await?;
-    let second = pair.task_yaml().replacen("name: t", "name: second", 1).replace("[app]", "[app2]");
+    let second = pair
+        .task_yaml()
+        .replacen("name: t", "name: second", 1)
+        .replace("[app]", "[app2]")
+        .replace("source-id: one", "source-id: one, loader: {on-duplicate-logical: auto}");
     std::fs::write(
         task.cluster().folder().join("second.yaml"),
         second.replace("127.0.0.1", "localhost"),
