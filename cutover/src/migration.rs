@@ -6,10 +6,10 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use dm_config::{SubtaskConfig, db::DbConfig, subtask::Rules};
+use dm_config::{SubtaskConfig, db::DbConfig, subtask::Rules, task::throttle::Rate};
 use dm_cutover_machine::{Options, plan::Account};
 use dm_cutover_rules::{destinations, rollback_plan, writes};
-use dm_model::{SourceId, TableName, TaskName};
+use dm_model::{SourceId, TableName, TaskName, UnixMillis};
 use dm_mysql::inspector::Inspector;
 use dm_rules::{
     CaseSensitivity,
@@ -17,6 +17,7 @@ use dm_rules::{
     pattern::Wildcard,
     row_omission::{RowOmission, RowRules},
 };
+use dm_runtime::clock;
 use dm_store::fence::task_fact;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -31,6 +32,8 @@ pub struct Migration {
     /// The first one, if there are several `former_sources`.
     pub target: DbConfig,
     pub options: Options,
+    /// When this master began to work on the command.
+    pub(crate) began_at: UnixMillis,
     /// The targets of a rollback whose cutover had several sources, and otherwise empty.
     pub(crate) former_sources: Vec<FormerSource>,
     /// Empty unless this is the part of [one source](Self::of_source). Then it has the target's
@@ -45,6 +48,8 @@ pub struct Migration {
 pub struct Source {
     pub config: SubtaskConfig,
     pub rules: Rules,
+    /// The task's rate limits for validation.
+    pub validation_rate: Rate,
     /// The accounts that the write blocks of finished cutovers keep locked on its server.
     pub own_locks: Vec<Account>,
     /// The quoted accounts that only this server had, when it was the target of an earlier cutover.
@@ -90,6 +95,7 @@ impl Migration {
             sources,
             target,
             options,
+            began_at: clock::wall(),
             former_sources: Vec::new(),
             elsewhere: BTreeSet::new(),
             wait: Arc::new(Wait::new(progress)),
@@ -112,6 +118,7 @@ impl Migration {
             sources,
             target: self.target.clone(),
             options: self.options.clone(),
+            began_at: self.began_at,
             former_sources: self.former_sources.clone(),
             elsewhere: self.elsewhere.clone(),
             wait: Arc::clone(&self.wait),
@@ -162,6 +169,11 @@ impl Migration {
         rollback_plan::command(self.task.as_str(), self.options.rollback.is_some())
     }
 
+    /// The dry run that compares all rows again.
+    pub(crate) fn recompare_command(&self) -> String {
+        format!("{} --dry-run --recompare", self.command())
+    }
+
     pub fn target_address(&self) -> Address {
         Address::of(&self.target)
     }
@@ -177,6 +189,7 @@ impl Source {
     fn new(config: SubtaskConfig) -> Result<Self, dm_config::Error> {
         Ok(Self {
             rules: config.rules()?,
+            validation_rate: Rate::default(),
             online_ddl: Arc::new(Mutex::new(config.tool_patterns())),
             own_locks: Vec::new(),
             target_only_accounts: Vec::new(),
@@ -190,6 +203,7 @@ impl Source {
         Self {
             config: self.config.clone(),
             rules: self.rules.clone(),
+            validation_rate: self.validation_rate,
             own_locks: self.own_locks.clone(),
             target_only_accounts: self.target_only_accounts.clone(),
             tidb: Cluster::new(&self.config.from),

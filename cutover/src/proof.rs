@@ -13,7 +13,6 @@
 //! replication has applied everything up to the ends under the write block, and every table has a
 //! current result without a difference.
 
-mod cascades;
 mod columns;
 mod copies;
 pub(crate) mod counters;
@@ -24,6 +23,7 @@ mod inheritance;
 mod lag;
 mod membership;
 mod problem;
+mod rescans;
 mod results;
 mod rollout;
 mod spot_check;

@@ -1,6 +1,5 @@
 //! `dmctl cutover` between MariaDB, MySQL and TiDB.
 
-mod cascades;
 mod closed;
 mod comparison;
 mod findings;
@@ -9,6 +8,7 @@ mod objects;
 mod prepare;
 mod programs;
 mod proof;
+mod rescans;
 mod restored;
 mod reverse;
 mod safeguards;

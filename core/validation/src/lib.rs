@@ -16,6 +16,7 @@ pub mod reader;
 pub mod reconciliation;
 pub mod record;
 pub mod repair;
+pub mod rescan_plan;
 pub mod row;
 pub mod rule;
 mod side;

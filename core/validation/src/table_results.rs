@@ -9,7 +9,10 @@
 
 mod cascades;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use dm_model::{TableName, UnixMillis};
 
@@ -23,6 +26,9 @@ use crate::record::{
 pub const MAX_DIFFERENCES: usize = 10_000;
 /// A table is stuck once so many of its scans in a row were interrupted.
 const MAX_INTERRUPTIONS: usize = 3;
+/// An event advances [`TableStatus::explained_until`] by this much, so a busy table's record is
+/// saved once in this time. An unlogged write that follows an event sooner leaves no sign.
+const EVENT_COVERS_MS: i64 = 60_000;
 
 /// The results of a subtask's tables: which need a scan, and which have changed since they were
 /// saved.
@@ -36,7 +42,9 @@ pub struct TableResults {
     n_differences: BTreeMap<TableName, usize>,
     /// How often a scan of the table was begun or resumed since one last finished.
     n_attempts: BTreeMap<TableName, usize>,
+    /// The cutover's requests, in their order, and the index of each by its table.
     rescans: Vec<Rescan>,
+    rescan_idxs: BTreeMap<TableName, usize>,
 }
 
 impl TableResults {
@@ -67,15 +75,21 @@ impl TableResults {
 
     /// Replaces the cutover's requests.
     pub fn set_rescans(&mut self, rescans: Vec<Rescan>) {
-        self.rescans = rescans;
+        if rescans != self.rescans {
+            self.rescan_idxs = rescans.iter().map(|it| it.table.clone()).zip(0..).collect();
+            self.rescans = rescans;
+        }
+    }
+
+    /// Whether the table is among the [`rescans`](Self::rescans).
+    pub fn is_rescanned(&self, name: &TableName) -> bool {
+        let requested = self.rescan_idxs.get(name).zip(self.tables.get(name));
+        requested.is_some_and(|(idx, table)| self.rescans[*idx].is_due(table))
     }
 
     /// The tables whose [`Rescan`] is due, in the requested order.
     pub fn rescans(&self) -> impl Iterator<Item = &TableName> {
-        let due = self.rescans.iter().filter(|rescan| {
-            self.tables.get(&rescan.table).is_some_and(|table| rescan.is_due(table))
-        });
-        due.map(|rescan| &rescan.table)
+        self.rescans.iter().map(|rescan| &rescan.table).filter(|name| self.is_rescanned(name))
     }
 
     /// Whether the table's scans keep being interrupted, as by frequent DDL. Other tables must not
@@ -193,6 +207,14 @@ impl TableResults {
         });
     }
 
+    /// The follower has read a row event of the table at `read_at`.
+    pub fn note_event(&mut self, name: &TableName, read_at: UnixMillis) {
+        if self.tables.get(name).is_some_and(|table| table.explained_until < Some(read_at)) {
+            let until = UnixMillis(read_at.0.saturating_add(EVENT_COVERS_MS));
+            self.change(name, |table| table.explained_until = Some(until));
+        }
+    }
+
     /// Begins or resumes a scan, and returns its cursor.
     pub fn begin_scan(
         &mut self,
@@ -201,14 +223,21 @@ impl TableResults {
     ) -> Option<(usize, Option<RowKey>)> {
         self.invalidated_scans.remove(name);
         self.n_differences.remove(name);
+        let is_rescanned = self.is_rescanned(name);
         let table = self.tables.get_mut(name)?;
         *self.n_attempts.entry(name.clone()).or_default() += 1;
+
+        // The unfinished scan may have read some rows before the request.
+        if is_rescanned {
+            table.cursor = None;
+        }
 
         if table.cursor.is_none() {
             (table.n_rows_scanned, table.scan_began_at, table.scan_other_writer) =
                 (0, Some(now), None);
             table.scan_replica = None;
-            table.n_bytes_scanned = 0;
+            (table.n_bytes_scanned, table.scan_cost_us) = (0, 0);
+            table.explained_until = table.explained_until.max(Some(now));
             if let Some(leftovers) = &mut table.leftovers {
                 leftovers.n_rows_scanned = 0;
             }
@@ -237,6 +266,11 @@ impl TableResults {
         self.change(name, |table| table.n_bytes_scanned += n_bytes);
     }
 
+    /// The table's scan has worked for this time since the last call.
+    pub fn count_cost(&mut self, name: &TableName, cost: Duration) {
+        self.change(name, |table| table.scan_cost_us += cost.as_micros() as u64);
+    }
+
     /// Ends a scan that counts for `pass`.
     pub fn finish(&mut self, name: &TableName, pass: u64, state: TableState, notes: Vec<String>) {
         self.n_attempts.remove(name);
@@ -256,6 +290,7 @@ impl TableResults {
             if let Some(began_at) = table.scan_began_at.take() {
                 (table.n_rows, table.compared_at) =
                     (std::mem::take(&mut table.n_rows_scanned), Some(began_at));
+                table.cost_us = Some(std::mem::take(&mut table.scan_cost_us));
 
                 // The mark of another writer normally ends with a scan that began after the write.
                 // During a sweep it stays: the scan then ignores extra rows, and the sweep must
@@ -317,6 +352,7 @@ impl TableResults {
         }
 
         (status.tables, status.n_outdated) = (Some(counts), self.outdated().count() as u64);
+        status.n_rescans = self.rescans().count() as u64;
         status.n_pass_rows = self
             .tables()
             .map(|it| if it.pass < status.pass { it.n_rows_scanned } else { it.n_rows })
@@ -396,6 +432,20 @@ mod tests {
             assert!(table_results.rebase(&name, Some(2), None));
             assert_eq!(verdict(&table_results), pending);
         }
+    }
+
+    #[test]
+    fn every_event_is_explained_although_few_are_saved() {
+        let (mut table_results, name) = half_scanned();
+        let mut stored = table_results.take_unsaved();
+
+        for seconds in 1..=150 {
+            let read_at = UnixMillis(seconds * 1000);
+            table_results.note_event(&name, read_at);
+            stored.extend(table_results.take_unsaved());
+            assert!(stored.last().unwrap().explained_until >= Some(read_at));
+        }
+        assert_eq!(stored.len(), 4);
     }
 
     #[test]

@@ -260,6 +260,15 @@ pub(crate) async fn read(
     server: &mut Inspector,
     tables: Vec<&TableName>,
 ) -> Result<BTreeMap<TableName, u64>> {
+    read_column(server, tables, "COALESCE(auto_increment, 1)").await
+}
+
+/// An `expression` over `information_schema.tables`, for each of `tables` for which it is not NULL.
+pub(super) async fn read_column(
+    server: &mut Inspector,
+    tables: Vec<&TableName>,
+    expression: &str,
+) -> Result<BTreeMap<TableName, u64>> {
     if tables.is_empty() {
         return Ok(BTreeMap::new());
     }
@@ -271,20 +280,20 @@ pub(crate) async fn read(
         distinct.into_iter().collect::<Vec<_>>().join(",")
     };
     let sql = format!(
-        "SELECT table_schema, table_name, COALESCE(auto_increment, 1) \
+        "SELECT table_schema, table_name, {expression} \
          FROM information_schema.tables WHERE table_schema IN ({}) AND table_name IN ({})",
         literals(|it| &it.schema),
         literals(|it| &it.table)
     );
 
-    let rows: Vec<(String, String, u64)> = server.query(&sql).await?;
+    let rows: Vec<(String, String, Option<u64>)> = server.query(&sql).await?;
     let found: BTreeMap<_, _> = rows
         .into_iter()
-        .map(|(schema, table, next)| ((fold(&schema), fold(&table)), next))
+        .filter_map(|(schema, table, value)| Some(((fold(&schema), fold(&table)), value?)))
         .collect();
-    let next = |name: &TableName| {
+    let entry = |name: &TableName| {
         Some((name.clone(), *found.get(&(fold(&name.schema), fold(&name.table)))?))
     };
 
-    Ok(tables.into_iter().filter_map(next).collect())
+    Ok(tables.into_iter().filter_map(entry).collect())
 }

@@ -15,27 +15,26 @@ use dm_config::SubtaskConfig;
 use dm_cutover_machine::checklist::{Finding, Item, Severity, Topic};
 use dm_ddl::{SqlMode, table::parse_create};
 use dm_fence::ChunkRow;
-use dm_model::{SourceId, TableName, UnixMillis, human, shell_word};
+use dm_model::{SourceId, TableName, human, shell_word};
 use dm_proto::pb::{ComparedTable, TableResult};
 use dm_rules::pattern;
-use dm_runtime::clock;
 use dm_store::fence::{chunk, selection};
-use dm_validation::record::{Status, TargetWatch};
-use jiff::SignedDuration;
+use dm_validation::record::TargetWatch;
 use tokio::time::Instant;
 
 use self::forecast::Forecast;
 use crate::{
     Inventory, InventoryTable, Migration, Result, Source,
     proof::{
-        TaskStatus, cascades,
+        TaskStatus,
         columns::ChangedColumns,
         copies::Copies,
         goal::{Goal, Proof, not_validated},
         lag,
         membership::{self, Departed},
         problem::{ProofProblem, list},
-        results, rollout, spot_check, unindexed,
+        rescans, results, rollout, spot_check, unindexed,
+        validator::Validator,
     },
 };
 
@@ -212,19 +211,13 @@ pub async fn check(
         };
         let emptied =
             list(names).map(|tables| ProofProblem::Emptied { tables }.to_finding(severity));
-        findings.extend(emptied.map(|it| it.with_command(recompare_command(migration))));
+        findings.extend(emptied.map(|it| it.with_command(migration.recompare_command())));
     }
 
     findings.extend(results::findings(migration, &compared, &proof.validators));
-    let statuses: Vec<&Status> = proof.validators.iter().map(|it| &it.status).collect();
-    let oldest_scan = statuses.iter().filter_map(|it| it.oldest_comparison).min();
-    let unwatched = oldest_scan.and_then(|oldest| unwatched(inventory, &statuses, oldest));
-    let is_watched =
-        unwatched.is_none() && statuses.iter().all(|it| it.target_watch == TargetWatch::On);
-
-    findings.extend(unwatched.map(|problem| {
-        problem.to_finding(Severity::NotChecked).with_command(recompare_command(migration))
-    }));
+    let plan = Box::pin(rescans::plan(&mut proof, migration, inventory, cluster, effort)).await?;
+    let (of_rescans, oldest_scan) = rescans::findings(migration, &plan, &proof.validators);
+    findings.extend(of_rescans);
     findings.extend(Box::pin(one_sided_data(migration, inventory, &compared.tables)).await?);
 
     migration.say("the samples of JSON columns");
@@ -243,7 +236,8 @@ pub async fn check(
         findings.extend(unequal_cascades(migration, inventory));
     }
 
-    let tables = compared.tables;
+    let mut tables = compared.tables;
+    rescans::add_notes(migration, &plan, &mut tables);
     let equal = || tables.iter().filter(|table| table.result() == TableResult::Equal);
     let n_rows: u64 = equal().map(|it| it.source_rows).sum();
     let mut summary = format!(
@@ -259,7 +253,7 @@ pub async fn check(
         summary += &format!(
             "; {idle} is not replicating, so any write to it means a full comparison in the outage"
         );
-    } else if is_watched && equal().next().is_some() {
+    } else if is_watched(inventory, &proof.validators) && equal().next().is_some() {
         summary += ", and the target's binlog shows no other writer to them since";
     }
 
@@ -270,7 +264,7 @@ pub async fn check(
         summary += &format!(". {subject} equal except for leftover rows");
     }
 
-    if let Some(sentence) = cascades::announcement(migration, &tables) {
+    if let Some(sentence) = rescans::announcement(&plan) {
         summary += &format!(". {sentence}");
     }
 
@@ -294,8 +288,8 @@ pub async fn check(
     summary.extend(forecast.postponement(migration));
 
     let mut item = Item::new(Topic::Data, summary + ".", findings);
-    if let Some(oldest) = oldest_scan {
-        item = item.with_evidence(format!("compared {} ago", human::seconds(age_seconds(oldest))));
+    if let Some(age) = oldest_scan {
+        item = item.with_evidence(format!("compared {age} ago"));
     }
 
     Ok(Data { item, tables })
@@ -382,30 +376,11 @@ fn unproven(
     Some(problem.to_finding(Severity::Pending).with_command(command))
 }
 
-/// Why another writer to the target would have gone unnoticed since the `oldest` table scan began.
-fn unwatched(
-    inventory: &Inventory,
-    statuses: &[&Status],
-    oldest: UnixMillis,
-) -> Option<ProofProblem> {
-    let of_validator = statuses.iter().find_map(|status| match status.target_watch {
-        TargetWatch::NoBinlog => {
-            Some("the target has no binlog, or filters it by database".to_owned())
-        }
-        TargetWatch::Denied => Some("DM cannot read its binlog".to_owned()),
-        TargetWatch::On | TargetWatch::Off => None,
-    });
-
-    let reason = of_validator.or_else(|| {
-        let is_exempt = |sql: &String| NON_TRANSACTIONAL.iter().any(|engine| sql.contains(engine));
-        let exempt = inventory
-            .tables
-            .values()
-            .filter(|table| table.create_sql.as_ref().is_some_and(is_exempt));
-        Some(format!("tables are not transactional ({})", list(exempt.map(|table| &table.name))?))
-    })?;
-
-    Some(ProofProblem::Unwatched { reason, age: SignedDuration::from_secs(age_seconds(oldest)) })
+/// Whether the target's binlog would show another writer to any of the tables.
+fn is_watched(inventory: &Inventory, validators: &[Validator]) -> bool {
+    let is_exempt = |sql: &String| NON_TRANSACTIONAL.iter().any(|engine| sql.contains(engine));
+    validators.iter().all(|validator| validator.status.target_watch == TargetWatch::On)
+        && !inventory.tables.values().filter_map(|table| table.create_sql.as_ref()).any(is_exempt)
 }
 
 /// A finding about the merged tables whose shards differ in their cascading foreign keys.
@@ -436,10 +411,6 @@ fn unequal_cascades(migration: &Migration, inventory: &Inventory) -> Option<Find
         list(&names)?
     );
     Some(ProofProblem::Incomplete { tables }.to_finding(Severity::Blocks).about(&names))
-}
-
-fn age_seconds(time: UnixMillis) -> i64 {
-    clock::wall().0.saturating_sub(time.0).max(0) / 1000
 }
 
 /// The findings about data that only one side has, although the tables count as equal: rows with
@@ -525,8 +496,4 @@ async fn one_sided_data(
     ];
 
     Ok(findings.into_iter().flatten().chain(removed.into_values()).collect())
-}
-
-fn recompare_command(migration: &Migration) -> String {
-    format!("{} --dry-run --recompare", migration.command())
 }

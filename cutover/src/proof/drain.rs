@@ -19,7 +19,6 @@ use crate::{
     Failure, Inventory, Migration, Result,
     proof::{
         TaskStatus,
-        cascades::Cascades,
         columns::ChangedColumns,
         copies::Copies,
         counters::Counters,
@@ -27,7 +26,7 @@ use crate::{
         lag,
         membership::{self, Departed},
         problem::ProofProblem,
-        results, unindexed,
+        rescans, results, unindexed,
         validator::End,
     },
 };
@@ -37,11 +36,12 @@ pub struct Drain {
     proof: Proof,
     counters: Counters,
     copies: Copies,
-    cascades: Cascades,
+    /// The warning about the tables that were not scanned again.
+    left_out: Option<Finding>,
 }
 
-/// The changes that are applied but not compared: cascades after a table's last scan, and the last
-/// changes of tables without a usable index.
+/// What the cutover has not compared: the tables that it could not scan again, and the last changes
+/// of tables without a usable index.
 #[derive(Debug, Default)]
 pub struct Uncompared {
     pub warnings: Vec<Finding>,
@@ -79,8 +79,7 @@ impl Drain {
             }
         }
 
-        let cascades =
-            Box::pin(Cascades::rescan(&mut proof.validators, migration, inventory)).await?;
+        let left_out = Box::pin(rescans::run(&mut proof, migration, inventory, cluster)).await?;
         if !migration.options.compares_unindexed {
             Box::pin(compare_unindexed(&mut proof, migration, inventory, cluster)).await?;
         }
@@ -114,7 +113,7 @@ impl Drain {
 
         require_equal(&mut proof, migration, inventory).await?;
 
-        Ok(Self { proof, counters, copies, cascades })
+        Ok(Self { proof, counters, copies, left_out })
     }
 
     /// Waits until everything up to `ends` is applied and validated, and finishes the counters
@@ -163,10 +162,8 @@ impl Drain {
         self.counters.finish(migration, target).await?;
 
         let counts = unindexed::uncompared(inventory, &self.proof.validators);
-        let cascaded =
-            Box::pin(self.cascades.warning(&mut self.proof.validators, migration, inventory))
-                .await?;
-        let warnings = unindexed::warning(&counts).into_iter().chain(cascaded).collect();
+        let warnings =
+            unindexed::warning(&counts).into_iter().chain(self.left_out.take()).collect();
 
         Ok(Uncompared { warnings, tables: counts.into_keys().collect() })
     }

@@ -19,7 +19,7 @@ use dm_validation::record::{
 
 use crate::{
     Inventory, Migration, Result,
-    proof::{cascades, results, unindexed, validator::Validator},
+    proof::{results, unindexed, validator::Validator},
 };
 
 const NOTE: &str = "equal at the cutover; since then, only changed rows were compared";
@@ -70,8 +70,8 @@ pub async fn inheritance(
             compared_at: last.oldest_comparison,
             notes: vec![NOTE.to_owned()],
             inherited: Some(Cascade::reaching(name, &keys)),
-            // A rollback repeats the cutover's warning, unless a pass has scanned the table.
-            cascaded_at: cascades::has_note(&compared).then(clock::wall),
+            // A rollback repeats the cutover's note, unless a pass has scanned the table.
+            cascaded_at: results::is_cascaded(&compared).then(clock::wall),
             ..TableStatus::pending(name.clone(), shard.name.clone())
         })
     });

@@ -8,7 +8,7 @@ use dm_model::{
     error::{Class, Code, Coded, Level, Scope},
     human::{duration, inflected, short_list},
 };
-use jiff::SignedDuration;
+use dm_validation::rescan_plan::Sign;
 
 use crate::Side;
 
@@ -19,6 +19,8 @@ const IGNORED_COLUMNS: u32 = 61523;
 const TOOL_TABLES: u32 = 61525;
 const STALE_TABLES: u32 = 63621;
 const JSON_TYPES: u32 = 63622;
+const UNEXPLAINED: u32 = 63572;
+const OLD_SCANS: u32 = 63573;
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ProofProblem {
@@ -51,13 +53,19 @@ pub(crate) enum ProofProblem {
     Emptied { tables: String },
     #[error("somebody other than DM keeps writing to tables in the target: {tables}")]
     OtherWriter { tables: String },
+    #[error("tables are not compared again, and their oldest scan began {age} ago: {tables}")]
+    NotRescanned { tables: String, age: String },
     #[error(
-        "DM cannot see other writers to the target, because {reason}; \
-         the oldest table scan began {age:#} ago"
+        "{table} is too large to be compared again, and the application may see wrong rows, \
+         because {}",
+        cause(*.sign)
     )]
-    Unwatched { reason: String, age: SignedDuration },
-    #[error("foreign-key cascades may have changed rows that were not compared again: {tables}")]
-    Cascaded { tables: String },
+    Unexplained { table: TableName, sign: Sign },
+    #[error(
+        "tables are too large to be compared again, and their last scan is older than a day, so \
+         the application may miss unlogged changes: {tables}"
+    )]
+    OldScans { tables: String },
     #[error(
         "the full copy has replaced or ignored rows with duplicate keys, so the application would \
          find only one of each: {tables}"
@@ -219,17 +227,19 @@ impl Coded for ProofProblem {
                 "Stop that client; the target's binlog shows its writes. If they are intended, \
                  add `--skip schema.table`, and accept the finding that it was not compared.",
             ),
-            Self::Unwatched { .. } => (
-                61521,
-                "If anybody may have written to the target since, add `--recompare`. \
-                 DM notices other writers to transactional tables if the target has a binlog, \
-                 and its user has REPLICATION SLAVE and REPLICATION CLIENT.",
+            Self::NotRescanned { .. } => (
+                63571,
+                "Their logged changes are compared. If they may have had an unlogged write or \
+                 another writer in the target since, add `--recompare`.",
             ),
-            Self::Cascaded { .. } => (
-                63570,
-                "DM has replayed the cascades, so no action is needed. For a complete proof, \
-                 stop deleting parent rows and updating their keys before a cutover, \
-                 and add `--recompare`.",
+            Self::Unexplained { .. } => (
+                UNEXPLAINED,
+                "Add `--recompare` to the cutover, which then scans all tables first. To rely on \
+                 the last scan and the binlog, accept this finding.",
+            ),
+            Self::OldScans { .. } => (
+                OLD_SCANS,
+                "Compare them again. To rely on old scans and the binlog, accept this finding.",
             ),
             Self::Duplicates { .. } => {
                 (61522, "If the application does not need these rows, accept this finding.")
@@ -344,8 +354,18 @@ pub fn loses_rows(finding: &Finding) -> bool {
 
 /// Whether this finding of the item Data stays, however long a cutover waits for validation.
 pub fn outlasts_validation(finding: &Finding) -> bool {
-    [COPY_DIFFERS, ONLY_IN_COPY, IN_LOCK, IGNORED_COLUMNS, TOOL_TABLES, STALE_TABLES, JSON_TYPES]
-        .contains(&finding.code)
+    let of_task = [IN_LOCK, IGNORED_COLUMNS, TOOL_TABLES, STALE_TABLES];
+    let of_rows = [COPY_DIFFERS, ONLY_IN_COPY, JSON_TYPES, UNEXPLAINED, OLD_SCANS];
+    of_task.contains(&finding.code) || of_rows.contains(&finding.code)
+}
+
+fn cause(sign: Sign) -> &'static str {
+    match sign {
+        Sign::SourceWrite => "the source's UPDATE_TIME shows a write that is not in the binlog",
+        Sign::TargetWrite => "the target's UPDATE_TIME shows a write that is not DM's",
+        Sign::Repair => "rows have needed a repair since its last scan began",
+        Sign::Cascade => "a foreign-key cascade may have changed it since its last scan began",
+    }
 }
 
 /// The first of `items` and the number of the rest; `None` if there are none.

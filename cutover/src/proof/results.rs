@@ -4,14 +4,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_cutover_machine::checklist::{Finding, Severity};
-use dm_model::shell_word;
+use dm_model::{TableName, UnixMillis, shell_word};
 use dm_proto::pb::{ComparedTable, TableResult};
-use dm_validation::record::{DifferenceState, Leftovers, Omissions, TableState, TableStatus};
+use dm_validation::record::{
+    CASCADE_NOTE, DifferenceState, Leftovers, Omissions, TableState, TableStatus,
+};
+use futures::future::try_join_all;
+use jiff::Timestamp;
 
 use crate::{
-    Inventory, Migration, Result,
+    Inventory, Migration, Result, TargetTable,
     proof::{
-        cascades,
         problem::{ProofProblem, list},
         validator::Validator,
     },
@@ -19,6 +22,9 @@ use crate::{
 
 pub(super) const NO_RESULT: &str = "validation has no current result yet";
 const IGNORED: &str = "except for differences that were ignored";
+
+/// The validators' records, by the index of the source and the name of the source table.
+pub(super) type Records = BTreeMap<(usize, TableName), TableStatus>;
 
 /// What the validators have stored about the target tables.
 pub(crate) struct Results {
@@ -108,7 +114,8 @@ pub(crate) async fn read(
 
         pending.extend(is_pending.then(|| compared.table.clone()));
         if compared.result() != TableResult::NotCompared {
-            compared.notes.extend(cascades::note(table, &records));
+            let scan = scan_before_cascade(table, &records);
+            compared.notes.extend(scan.map(|it| format!("{CASCADE_NOTE} ({})", last_compared(it))));
         }
         compared.notes.sort();
         compared.notes.dedup();
@@ -118,6 +125,41 @@ pub(crate) async fn read(
 
     let tables = results.collect();
     Ok(Results { tables, pending })
+}
+
+/// The records as they are stored.
+pub(super) async fn records(validators: &mut [Validator]) -> Result<Records> {
+    let by_source = try_join_all(validators.iter_mut().map(|it| it.store.tables())).await?;
+    let keyed = by_source.into_iter().enumerate().flat_map(|(source_idx, tables)| {
+        tables.into_iter().map(move |table| ((source_idx, table.source.clone()), table))
+    });
+
+    Ok(keyed.collect())
+}
+
+/// When the oldest scan began that precedes a cascade in any shard. A wrong cascade can change the
+/// rows of other shards, and only the first shard's scan finds the rows that it has not deleted.
+pub(super) fn scan_before_cascade(table: &TargetTable, records: &Records) -> Option<UnixMillis> {
+    let shards = table.shards.iter();
+    let shards = shards.filter_map(|shard| records.get(&(shard.source_idx, shard.name.clone())));
+    let cascaded_at = shards.clone().filter_map(|record| record.cascaded_at).max()?;
+
+    let compared = shards.filter(|record| record.state == TableState::Compared);
+    compared.filter_map(|record| record.compared_at).min().filter(|time| *time < cascaded_at)
+}
+
+/// Whether a cascade has followed the table's last scan. The bare `CASCADE_NOTE` does not count,
+/// because earlier releases stored it for every child table.
+pub(super) fn is_cascaded(table: &ComparedTable) -> bool {
+    table.notes.iter().any(|note| note.starts_with(CASCADE_NOTE) && note != CASCADE_NOTE)
+}
+
+/// The clause of a note that dates a table's last scan.
+pub(super) fn last_compared(time: UnixMillis) -> String {
+    match Timestamp::from_second(time.0 / 1000) {
+        Ok(time) => format!("last compared at {time}"),
+        Err(_) => "last compared at an unknown time".to_owned(),
+    }
 }
 
 /// Whether the target has all the source's rows of the table.
@@ -159,6 +201,37 @@ pub(crate) fn findings(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::InventoryTable;
+
+    #[test]
+    fn a_cascade_in_one_shard_outdates_the_earlier_scans_of_all() {
+        // Each shard has the beginning of its scan, and the time of its last cascade.
+        let check = |times: &[(i64, Option<i64>)]| {
+            let name = TableName::new("shop", "t");
+            let mut records = Records::new();
+            let mut shards = Vec::new();
+            for (source_idx, (compared_at, cascaded_at)) in times.iter().enumerate() {
+                let record = TableStatus {
+                    state: TableState::Compared,
+                    compared_at: Some(UnixMillis(*compared_at)),
+                    cascaded_at: cascaded_at.map(UnixMillis),
+                    ..TableStatus::pending(name.clone(), name.clone())
+                };
+                records.insert((source_idx, name.clone()), record);
+
+                let (create_sql, extracted, projection) = Default::default();
+                let name = name.clone();
+                shards.push(InventoryTable { source_idx, name, create_sql, extracted, projection });
+            }
+
+            scan_before_cascade(&TargetTable { name, create_sql: None, shards }, &records)
+        };
+
+        assert_eq!(check(&[(1, None)]), None);
+        assert_eq!(check(&[(3, Some(2))]), None);
+        assert_eq!(check(&[(1, Some(2))]), Some(UnixMillis(1)));
+        assert_eq!(check(&[(3, Some(2)), (1, None)]), Some(UnixMillis(1)));
+    }
 
     #[test]
     fn a_table_with_ignored_differences_is_not_proven() {

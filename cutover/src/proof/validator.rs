@@ -43,7 +43,7 @@ impl Validator {
         let settings = store.settings().await?;
         let min_pass = settings.min_pass;
         let is_cut_over = settings.is_cut_over;
-        let postponed = store.postponed().await?;
+        let postponed = store.requests().await?.postponed;
 
         Ok(Self {
             store,
@@ -112,6 +112,12 @@ impl Validator {
             self.has_compared(end)
                 || (self.status.source_uuid == *server && replicated.location.has_reached(location))
         })
+    }
+
+    /// Whether a cutover keeps the stored results of the tables. In another mode, or after a request
+    /// for a new pass, it has all of them scanned anyway.
+    pub(crate) fn keeps_results(&self) -> bool {
+        self.status.mode == Mode::Full && self.status.min_pass >= self.min_pass
     }
 
     /// Which tables lack a current result, as a clause. Changed rows are left to

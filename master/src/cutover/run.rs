@@ -116,6 +116,7 @@ pub(super) fn migration(
     progress: watch::Sender<String>,
 ) -> std::result::Result<Migration, Error> {
     let mut subtasks = Vec::new();
+    let mut rates = Vec::new();
     for SubtaskFiles { source_file, task_file, address, .. } in files {
         let config = TaskConfig::parse(task_file.as_str())?.0;
         let source = SourceConfig::parse(source_file.as_str())?.0;
@@ -126,10 +127,14 @@ pub(super) fn migration(
         let mut subtask = SubtaskConfig::resolve(&config, &source, context.secret_key.as_ref())?;
         subtask.from = subtask.from.server_at(address).unwrap_or(subtask.from);
         subtasks.push(subtask);
+        rates.push(config.throttle.validation);
     }
 
     let mut migration = Migration::new(subtasks, options, progress)?
         .ok_or(Rejection::TaskUnknown { task: task.clone() })?;
+    for (source, rate) in migration.sources.iter_mut().zip(rates) {
+        source.validation_rate = rate;
+    }
 
     let opposite = TaskName::parse(reverse_name(task.as_str())).ok();
     if migration.options.rollback.is_some()

@@ -167,15 +167,13 @@ async fn a_setting_that_all_sessions_set_does_not_block(env: &Environment) -> Re
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs TiDB"]
-async fn into_tidb_the_verdict_has_the_age_of_the_comparison_and_drivers_are_named() -> Result<()> {
+async fn into_tidb_the_second_comparison_is_announced_and_drivers_are_named() -> Result<()> {
     let env = &start(Version::TIDB, "mysql").await?;
     let report = env.json(&format!("{DRY_RUN} --recompare --timeout 80s")).await?;
-    let verdict = text(&report["msg"]);
-    ensure!(
-        verdict.contains("Data (compared ") && !not_checked(&report).contains("Data"),
-        "{report}"
-    );
-    ensure!(item(&report, "data")?["state"] == "partial", "{report}");
+    let data = item(&report, "data")?;
+    let summary = text(&data["summary"]);
+    ensure!(data["state"] == "ok" && summary.contains("A cutover compares"), "{report}");
+    ensure!(!summary.contains("no other writer"), "{report}");
     ensure!(text(&setting(&report, "drivers")?["fix"]).contains("Restart"), "{report}");
 
     Ok(())

@@ -363,13 +363,21 @@ async fn other_writers_to_the_target_are_noticed() -> Result<()> {
         let first_scan = env.target.text(&scanned_at).await?;
         env.maria.execute(&[&database[1], "UPDATE t SET v = 1", "ALTER TABLE u ADD v INT"]).await?;
 
+        wait::until("the scan of the altered table", SOON, || async {
+            let report = dry_run(task).await?;
+            Ok((checklist(&report)["items"][0]["state"] == "ok").then_some(()))
+        })
+        .await?;
+        ensure!(env.target.text(&scanned_at).await? == first_scan);
+        let is_outdated = scanned_at.replace("'$.compared_at')", "'$.other_writer') IS NOT NULL");
+        ensure!(env.target.number(&is_outdated).await? == 0);
+
         let rehearsal = format!("cutover rehearse {task} --quiet-time 200ms {STOPPED}");
         let report = env.json(&rehearsal).await?;
         ensure!(
             report["result"] == true && checklist(&report)["items"][0]["state"] == "ok",
             "{report}"
         );
-        ensure!(env.target.text(&scanned_at).await? == first_scan);
 
         env.target.execute(&[&format!("DELETE FROM {task}.t WHERE id > 50")]).await?;
         let report = env.json(&rehearsal).await?;
@@ -396,12 +404,8 @@ async fn other_writers_to_the_target_are_noticed() -> Result<()> {
     }
 
     let report = recompare(env, "by_row", &[]).await?;
-    ensure!(
-        data_codes(&report, "warning").contains(&61521)
-            && report.to_string().contains("scan began"),
-        "{report}"
-    );
-    ensure!(report["msg"].to_string().contains("Checked in part: Data (compared "), "{report}");
+    let summary = checklist(&report)["items"][0]["summary"].to_string();
+    ensure!(!summary.contains("no other writer") && summary.contains("2 tables again"), "{report}");
 
     env.target.execute(&["DELETE FROM by_row.t"]).await?;
     ensure!(data_codes(&dry_run("by_row").await?, "blocks") == [60971]);

@@ -61,7 +61,8 @@ async fn hot_rows_of_all_types(pair: Pair) -> Result<()> {
         }
 
         records.expect(&[]).await?;
-        let cascaded = records.store().await?.cascaded_tables().await?;
+        let mut cascaded = records.store().await?.tables().await?;
+        cascaded.retain(|table| table.cascaded_at.is_some());
         ensure!(cascaded.iter().all(|table| table.source.table == "c"), "{cascaded:?}");
 
         // From now on the target rounds this value at every write.

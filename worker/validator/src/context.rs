@@ -20,7 +20,7 @@ use std::{
     time::Duration,
 };
 
-use dm_model::TableName;
+use dm_model::{TableName, UnixMillis};
 use dm_mysql::LargeRows;
 use dm_validation::{
     record::Urgency,
@@ -32,7 +32,10 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-pub(crate) use self::{checkout::Checkout, meter::ChunkCounter};
+pub(crate) use self::{
+    checkout::{Checkout, Cost},
+    meter::ChunkCounter,
+};
 use self::{meter::PassMeter, pool::Pool, replication_wait::ReplicationWait};
 use crate::{
     catalog::Catalog,
@@ -64,6 +67,8 @@ pub(crate) struct Context {
     /// Tracks the tables that a cascade may have changed since their scan. Scans add the tables
     /// from which cascades can reach theirs, and the follower adds the changes of those tables.
     pub(crate) cascades: Mutex<CascadeTracker>,
+    /// When the follower last read a row event of each table, since the session last took this.
+    pub(crate) last_events: Mutex<BTreeMap<TableName, UnixMillis>>,
     /// One permit for each piece of a scan that may run at the same time (`worker-count`).
     scan_permits: Semaphore,
     replication: ReplicationWait,
@@ -88,6 +93,7 @@ impl Context {
             replication: ReplicationWait::new(Arc::clone(&subtask), inbox.progress.clone()),
             urgency: inbox.urgency.subscribe(),
             cascades: Mutex::default(),
+            last_events: Mutex::default(),
             catalog: Mutex::default(),
             given_up: Mutex::default(),
             miscomputed: Mutex::default(),
@@ -96,14 +102,15 @@ impl Context {
         }
     }
 
-    /// Waits until another piece of a scan or of a repair may begin.
+    /// Waits until another piece of a scan or of a repair may begin. Its time is added to `cost`.
     ///
     /// The budget limits the validator's share of the time, but cannot tell whether the servers
     /// have that share to spare. A backlog of replication shows that they do not. So a scan that
     /// has a budget also lets replication catch up at short intervals.
-    pub(crate) async fn check_out_for_scan(&self) -> Result<Checkout<'_>> {
+    pub(crate) async fn check_out_for_scan(&self, cost: &Cost) -> Result<Checkout<'_>> {
         let permit = self.scan_permits.acquire().await.ok();
         let mut checkout = self.check_out(&self.scan_pace, permit).await?;
+        checkout.cost = cost.clone();
         if self.scan_pace.has_budget() && !self.replication.has_caught_up_recently() {
             checkout.await_replication(OWN).await?;
         }
@@ -161,6 +168,11 @@ impl Context {
         let tables = results.tables().filter(|table| table.miscomputed().next().is_some());
         *self.miscomputed.lock() =
             tables.map(|it| (it.source.clone(), it.miscomputed().cloned().collect())).collect();
+    }
+
+    /// How many pieces of scans and repairs are running; at least one.
+    fn n_pieces(&self) -> u32 {
+        (self.subtask.parallelism() - self.scan_permits.available_permits()).max(1) as u32
     }
 
     /// The connections are taken last, because a server may close one that is idle during a long

@@ -25,6 +25,7 @@ use std::{
 
 use dm_binlog::RowsKind;
 use dm_model::{Location, TableName};
+use dm_runtime::clock;
 use dm_validation::{
     reader::Reader,
     record::{ChangeCounts, ColumnChange},
@@ -187,6 +188,9 @@ impl Follower {
                     cascades::on_rows(&self.job.context, &mut self.binlog, &event, table_def);
 
                     let Some(entry) = entry else { continue };
+                    let name = entry.shard.name.clone();
+                    self.job.context.last_events.lock().insert(name, clock::wall());
+
                     self.report_json_types(&entry.shard.name, &event).await;
                     match self.add(&entry.shard.name, &event) {
                         Some(n_more) => n_bytes += n_more,

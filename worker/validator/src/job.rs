@@ -5,7 +5,7 @@
 //! A scan sends `Scanned` after each key range and then `Finished`. The follower sends `Skipped`,
 //! `Altered` and `Followed`. Both send the rows that differ as `Differences`.
 
-use std::{collections::BTreeSet, panic::AssertUnwindSafe, sync::Arc};
+use std::{collections::BTreeSet, panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use dm_model::{Location, TableName};
 use dm_mysql::connector::background;
@@ -22,8 +22,9 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
     binlog::Ddl,
-    context::{ChunkCounter, Context},
+    context::{Checkout, ChunkCounter, Context, Cost},
     error::{Error, Result},
+    servers::{Connection, Sources},
 };
 
 pub(crate) type JobId = u64;
@@ -35,6 +36,9 @@ pub(crate) struct Job {
     pub(crate) began_at: Instant,
     /// It is a scan that replication has asked for.
     pub(crate) is_requested: bool,
+    /// It is a scan that a cutover repeats.
+    pub(crate) is_rescan: bool,
+    pub(crate) cost: Cost,
     pub(crate) context: Arc<Context>,
     pub(crate) events: mpsc::Sender<(JobId, Event)>,
 }
@@ -57,6 +61,8 @@ pub(crate) enum Event {
         /// `None` if an earlier traversal has counted the rows.
         counter: Option<ChunkCounter>,
         n_leftovers: u64,
+        /// The [`Cost`] since the last such event.
+        cost: Duration,
     },
     Finished {
         table: TableName,
@@ -93,6 +99,8 @@ pub(crate) enum Event {
 pub(crate) struct EqualTable {
     pub(crate) table: TableName,
     pub(crate) n_rows: u64,
+    /// The table's share of the bundle's [`Cost`].
+    pub(crate) cost: Duration,
     pub(crate) notes: Vec<String>,
 }
 
@@ -100,6 +108,24 @@ impl Job {
     pub(crate) async fn send(&self, event: Event) {
         // A session that has ended aborts its jobs.
         let _ = self.events.send((self.id, event)).await;
+    }
+
+    /// Waits until the next piece of a scan or of a repair may begin.
+    pub(crate) async fn check_out(&self) -> Result<Checkout<'_>> {
+        self.context.check_out_for_scan(&self.cost).await
+    }
+
+    /// The connection from which this scan reads a source's rows. A rescan looks for unlogged
+    /// writes, which a read replica lacks, so it reads the source itself.
+    pub(crate) async fn scanned<'a>(
+        &self,
+        sources: &'a mut Sources,
+        source_idx: usize,
+    ) -> Result<&'a mut Connection> {
+        if self.is_rescan {
+            return sources.get(source_idx).await;
+        }
+        sources.scanned(source_idx, self.began_at).await
     }
 
     /// Runs `work` until the handle is dropped. Its last event is [`Event::Ended`].

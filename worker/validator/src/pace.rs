@@ -103,6 +103,11 @@ impl Allowance {
 }
 
 impl WorkPermit {
+    /// The time that counts against the budget so far.
+    pub(crate) fn elapsed(&self) -> Duration {
+        self.began.elapsed()
+    }
+
     /// Takes time that put no load on a server out of the account.
     pub(crate) fn discount(&mut self, idle: Duration) {
         self.began += idle;
@@ -111,7 +116,7 @@ impl WorkPermit {
 
 impl Drop for WorkPermit {
     fn drop(&mut self) {
-        let busy = self.began.elapsed();
+        let busy = self.elapsed();
         self.busy_us.fetch_add(busy.as_micros() as u64, Ordering::Relaxed);
         if let Some(last) = &mut self.last {
             **last = (Instant::now(), busy);

@@ -190,7 +190,7 @@ impl Repairer {
                 .collect());
         }
 
-        let mut checkout = self.job.context.check_out_for_scan().await?;
+        let mut checkout = self.job.check_out().await?;
         let subtask = &self.job.context.subtask;
         let definition_mismatch =
             |id: u64| (id, Outcome::Refused(RepairRefusal::DefinitionMismatch.as_str().to_owned()));

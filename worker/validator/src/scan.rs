@@ -130,7 +130,7 @@ pub(crate) async fn run(
 /// applied yet, so they are read a second time after replication has caught up. It also registers
 /// the table's ancestors, so that the follower notices cascades into it from now on.
 async fn settled_plan(job: &Job, entry: &Arc<Entry>, scope: Scope) -> Result<Planned> {
-    let mut checkout = job.context.check_out_for_scan().await?;
+    let mut checkout = job.check_out().await?;
     let subtask = &job.context.subtask;
     let mut planned = entry.plan(scope, subtask, &mut checkout.servers).await?;
     if !planned.as_ref().is_ok_and(|it| it.plan.unmatched_columns.is_empty()) {
@@ -208,6 +208,7 @@ async fn walk(
                 cursor,
                 counter,
                 n_leftovers,
+                cost: job.cost.take(),
             })
             .await;
         }
@@ -233,10 +234,10 @@ async fn next_bound(
     let n_rows = (CHUNK_BYTES / row_bytes.max(1)).clamp(1_000, CHUNK_ROWS);
     let n_rows = n_rows.min(job.context.subtask.limiter.batch_rows(row_bytes).unwrap_or(n_rows));
 
-    let mut checkout = job.context.check_out_for_scan().await?;
+    let mut checkout = job.check_out().await?;
     let reader = &comparison.plan.readers(traversal.driver)[0];
     let server = match traversal.driver {
-        Server::Source => checkout.servers.sources.scanned(OWN, job.began_at).await?,
+        Server::Source => job.scanned(&mut checkout.servers.sources, OWN).await?,
         Server::Target => &mut checkout.servers.target,
     };
     let bound = server.bound(reader, &traversal.order, lower, n_rows).await?;

@@ -27,7 +27,7 @@ use std::{
 
 use dm_model::{Location, TableName};
 use dm_runtime::clock;
-use dm_store::validation::{ValidationStore, configured_mode};
+use dm_store::validation::{Requests, ValidationStore, configured_mode};
 use dm_validation::{
     record::{Budget, Mode, Replicated, Settings, Status, TableState, TargetWatch, Urgency},
     table_results::{CascadeTracker, TableResults},
@@ -210,10 +210,9 @@ impl<'a> Session<'a> {
     }
 
     async fn step(&mut self, settings: &Settings) -> Result<()> {
-        // A cutover may request new scans of the tables that cascades have changed.
-        let may_rescan = settings.urgency.is_urgent()
-            && self.table_results.tables().any(|table| !table.cascades.is_empty());
-        let rescans = if may_rescan { self.store.rescans().await? } else { Vec::new() };
+        let is_requested = settings.urgency.is_urgent() && self.subtask.is_replicating();
+        let Requests { postponed, rescans } =
+            if is_requested { self.store.requests().await? } else { Requests::default() };
         self.table_results.set_rescans(rescans);
 
         self.apply(settings);
@@ -226,7 +225,7 @@ impl<'a> Session<'a> {
             }
         }
 
-        postponed::poll(self).await?;
+        postponed::apply(self, postponed);
 
         // In every mode, replication may record the row that blocks a suspended table.
         let has_detached = !self.inbox.progress.borrow().applied.detached.is_empty();
@@ -260,7 +259,10 @@ impl<'a> Session<'a> {
             self.watch_failures = WatchFailures::default();
             self.is_listed &= !is_urgent;
         }
-        self.subtask.limiter.set_lifted(self.is_urgent);
+
+        // A cutover can do without the scans that it repeats, so they keep the user's rate limits.
+        let is_rescanning = self.table_results.rescans().next().is_some();
+        self.subtask.limiter.set_lifted(is_urgent && !is_rescanning);
 
         let (mut mode, given_budget) = if self.is_urgent {
             (Mode::Full, Some(Budget::UNLIMITED))
@@ -333,7 +335,7 @@ impl<'a> Session<'a> {
             let is_needed = !(is_urgent && follows)
                 || self.table_results.is_pending(table)
                 || self.table_results.is_outdated(table)
-                || self.table_results.rescans().any(|requested| requested == table);
+                || self.table_results.is_rescanned(table);
             !((runs_passes && is_needed) || self.inbox.unanswered.contains_key(table))
         });
         self.queue.clear();
@@ -421,8 +423,11 @@ impl<'a> Session<'a> {
         let status = &mut self.status;
         let context = &self.context;
 
-        // The validated location must not be saved without the cascades before it.
+        // The validated location must not be saved without the cascades and events before it.
         context.cascades.lock().settle(&mut self.table_results);
+        for (table, read_at) in std::mem::take(&mut *context.last_events.lock()) {
+            self.table_results.note_event(&table, read_at);
+        }
         if self.is_listed || status.tables.is_some() {
             self.table_results.summarize(status);
         }

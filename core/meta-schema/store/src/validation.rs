@@ -15,7 +15,7 @@ mod differences;
 mod membership;
 mod optimistic_write;
 mod overview;
-mod postponed;
+mod requests;
 mod results;
 
 use std::time::Duration;
@@ -37,6 +37,7 @@ pub use self::{
     differences::Selection,
     membership::{Membership, MembershipStore},
     overview::Overview,
+    requests::Requests,
 };
 use crate::{
     error::StoreError,
@@ -90,7 +91,7 @@ pub enum Setting {
     Cutover(Option<Location>),
     /// [`Settings::is_cut_over`].
     CutOver(bool),
-    /// Replaces the [requested scans](ValidationStore::rescans).
+    /// Replaces the [requested scans](Requests::rescans).
     Rescans(Vec<Rescan>),
 }
 
@@ -197,22 +198,8 @@ impl ValidationStore {
 
     /// Ordered by source table.
     pub async fn tables(&mut self) -> Result<Vec<TableStatus>> {
-        self.select_tables("ORDER BY src_schema, src_table").await
-    }
-
-    /// At least the tables that have a [`TableStatus::cascaded_at`].
-    pub async fn cascaded_tables(&mut self) -> Result<Vec<TableStatus>> {
-        self.select_tables("AND status LIKE '%cascaded_at%'").await
-    }
-
-    /// The scans that a cutover has requested, in order. Only an urgent validator runs them.
-    pub async fn rescans(&mut self) -> Result<Vec<Rescan>> {
-        let text = self.select::<Option<String>>("rescans", VALIDATION, "").await?.pop().flatten();
-        text.map_or_else(|| Ok(Vec::new()), |text| decode(VALIDATION, "rescans", &text))
-    }
-
-    async fn select_tables(&mut self, rest: &str) -> Result<Vec<TableStatus>> {
-        let texts: Vec<String> = self.select("status", VALIDATION_TABLE, rest).await?;
+        let order = "ORDER BY src_schema, src_table";
+        let texts: Vec<String> = self.select("status", VALIDATION_TABLE, order).await?;
         texts.iter().map(|text| decode(VALIDATION_TABLE, "status", text)).collect()
     }
 

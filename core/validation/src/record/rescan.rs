@@ -1,8 +1,5 @@
-//! The scans that a cutover requests for tables that cascades have changed (see
-//! `dm_cutover::proof::cascades`).
-//!
-//! The binlog does not name the rows that a cascade changes, so only a scan that begins after the
-//! cascade compares them.
+//! The scans that a cutover requests for tables that already have a result (see
+//! [`rescan_plan`](crate::rescan_plan)). Only a scan that begins after the request fulfils it.
 
 use dm_model::{TableName, UnixMillis};
 use serde::{Deserialize, Serialize};

@@ -69,6 +69,9 @@ pub struct Status {
     pub watched: Option<TargetPosition>,
     /// The number of tables that are [outdated](TableStatus::is_outdated).
     pub n_outdated: u64,
+    /// The number of [requested scans](super::Rescan) that the validator knows and has not ended.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub n_rescans: u64,
     /// Row changes that were read from the binlog and compared, or are still to be compared.
     pub processed: ChangeCounts,
     pub pending: ChangeCounts,
@@ -162,6 +165,16 @@ pub struct TableStatus {
     /// The bytes of the source's values that the latest scan has read, finished or not.
     #[serde(default)]
     pub n_bytes_scanned: u64,
+    /// The working time of the last complete scan and of the unfinished one, without the pauses of
+    /// the budget. Concurrent scans share their time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cost_us: Option<u64>,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub scan_cost_us: u64,
+    /// A scan or a binlog event accounts for any write to the table before this time. It is rounded
+    /// up, so that the record of a busy table is rarely saved.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub explained_until: Option<UnixMillis>,
     /// Whether somebody other than DM may have written to the target table since the last complete
     /// scan began.
     pub other_writer: Option<OtherWriter>,
@@ -298,6 +311,9 @@ impl TableStatus {
             n_rows_scanned: 0,
             n_bytes_scanned: 0,
             scan_began_at: None,
+            cost_us: None,
+            scan_cost_us: 0,
+            explained_until: None,
             other_writer: None,
             scan_other_writer: None,
             replica: None,

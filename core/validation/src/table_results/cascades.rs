@@ -213,10 +213,13 @@ mod tests {
         let mut table_results = TableResults::new(vec![table.clone()]);
         table_results.set_rescans(vec![Rescan::of(&table)]);
 
-        for n_due in [1, 0] {
-            table_results.begin_scan(&child(), UnixMillis(3));
-            table_results.finish(&child(), 1, TableState::Compared, Vec::new());
-            assert_eq!(table_results.rescans().count(), n_due);
-        }
+        table_results.finish(&child(), 1, TableState::Compared, Vec::new());
+        assert_eq!(table_results.rescans().count(), 1);
+
+        // An unfinished scan is not resumed either.
+        table_results.change(&child(), |stored| *stored = table);
+        assert_eq!(table_results.begin_scan(&child(), UnixMillis(3)), None);
+        table_results.finish(&child(), 1, TableState::Compared, Vec::new());
+        assert_eq!(table_results.rescans().count(), 0);
     }
 }

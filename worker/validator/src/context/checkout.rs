@@ -4,10 +4,11 @@
 //! in proportion. The budget is meant to limit the load on the servers, so the checkout deducts the
 //! time that causes none: network latency, pauses, and waits for replication.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use dm_feed::row_permits::{Holder, Permit};
 use dm_model::Location;
+use parking_lot::Mutex;
 use tokio::{
     sync::SemaphorePermit,
     time::{Instant, sleep},
@@ -29,7 +30,20 @@ pub(crate) struct Checkout<'a> {
     pub(crate) servers: Servers,
     /// Measures the time that is charged to the budget.
     work_permit: WorkPermit,
+    pub(super) cost: Cost,
     _permit: Option<SemaphorePermit<'a>>,
+}
+
+/// The time that a job would take without a budget. Pieces that run at once share their time, so
+/// the costs of all scans add up to the duration of their pass.
+#[derive(Clone, Default)]
+pub(crate) struct Cost(Arc<Mutex<Duration>>);
+
+impl Cost {
+    /// The time since the last call.
+    pub(crate) fn take(&self) -> Duration {
+        std::mem::take(&mut self.0.lock())
+    }
 }
 
 impl<'a> Checkout<'a> {
@@ -39,11 +53,12 @@ impl<'a> Checkout<'a> {
         work_permit: WorkPermit,
         permit: Option<SemaphorePermit<'a>>,
     ) -> Self {
-        Self { context, servers, work_permit, _permit: permit }
+        Self { context, servers, work_permit, cost: Cost::default(), _permit: permit }
     }
 
     /// Ends the piece of work, and keeps the connections for another one.
     pub(crate) fn release(mut self) {
+        *self.cost.0.lock() += self.work_permit.elapsed() / self.context.n_pieces();
         self.work_permit.discount(self.servers.take_latency());
         self.context.pool.put_back(self.servers);
     }

@@ -41,18 +41,19 @@ pub(crate) fn fits(bundle: &[Arc<Entry>], entry: &Entry) -> bool {
 }
 
 pub(crate) async fn run(job: Job, entries: Vec<Arc<Entry>>) -> Result<()> {
-    let mut checkout = job.context.check_out_for_scan().await?;
+    let mut checkout = job.check_out().await?;
     let comparisons = limited(plan(&mut checkout, &entries)).await?;
     limited(Box::pin(ancestors::watch(&job, &mut checkout, &comparisons))).await?;
 
     let Servers { sources, target } = &mut checkout.servers;
-    let source = sources.scanned(OWN, job.began_at).await?;
+    let source = job.scanned(sources, OWN).await?;
     let (in_source, in_target) =
         comparisons.iter().map(|it| (&it.plan.sources[0], &it.plan.target)).unzip();
     let (of_source, of_target) =
         tokio::try_join!(limited(sums(source, in_source)), limited(sums(target, in_target)))?;
     checkout.release();
 
+    let cost = job.cost.take() / entries.len().max(1) as u32;
     let mut equal = Vec::new();
     for (comparison, sums) in comparisons.iter().zip(of_source.into_iter().zip(of_target)) {
         if let (Some(source), Some(target)) = sums
@@ -61,7 +62,7 @@ pub(crate) async fn run(job: Job, entries: Vec<Arc<Entry>>) -> Result<()> {
         {
             let table = comparison.name().clone();
             let n_rows = source.n_rows();
-            equal.push(EqualTable { table, n_rows, notes: notes(&job, comparison) });
+            equal.push(EqualTable { table, n_rows, cost, notes: notes(&job, comparison) });
         }
     }
 

@@ -57,7 +57,7 @@ pub(super) async fn compare(
     mut counter: Option<ChunkCounter>,
 ) -> Result<Tally> {
     let mut n_leftovers = 0;
-    let mut checkout = job.context.check_out_for_scan().await?;
+    let mut checkout = job.check_out().await?;
 
     let permit = checkout.row_permit().await;
     let [source, target] = sides(&job, &mut checkout.servers, &comparison, counter.as_mut());
@@ -150,13 +150,8 @@ impl Side<'_> {
                 };
 
                 for (shard, reader) in comparison.shards.iter().zip(&comparison.plan.sources) {
-                    add(
-                        sources.scanned(shard.source_idx, job.began_at).await?,
-                        reader,
-                        rows,
-                        &mut take,
-                    )
-                    .await?;
+                    add(job.scanned(sources, shard.source_idx).await?, reader, rows, &mut take)
+                        .await?;
                 }
                 Ok(())
             }

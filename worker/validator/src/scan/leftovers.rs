@@ -73,7 +73,7 @@ pub(super) async fn count(
 /// Fails unless the count has read exactly the members, and all their rows have arrived. A leftover
 /// row would otherwise pass for the row with the same key that it blocks.
 pub(super) async fn confirm(job: &Job, all_shards: &Comparison) -> Result<()> {
-    let mut checkout = job.context.check_out_for_scan().await?;
+    let mut checkout = job.check_out().await?;
     Box::pin(shards::await_departures(&mut checkout, all_shards)).await?;
     Box::pin(shards::require_noticed(&mut checkout, all_shards)).await?;
     let needs_all_shards = true;

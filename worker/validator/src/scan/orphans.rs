@@ -57,8 +57,8 @@ async fn search(job: &Job, own: &Comparison, link: &Link) -> Result<()> {
             chunk.upper = next_bound(job, own, traversal, chunk.lower.as_ref()).await?;
         }
 
-        let mut checkout = job.context.check_out_for_scan().await?;
-        let source = checkout.servers.sources.scanned(OWN, job.began_at).await?;
+        let mut checkout = job.check_out().await?;
+        let source = job.scanned(&mut checkout.servers.sources, OWN).await?;
         let sql = format!("{} AND {is_orphan}", reader.chunk_query(&chunk));
         let mut keys = Vec::new();
         source.set_isolation(Isolation::Committed).await?;

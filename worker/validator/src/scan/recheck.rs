@@ -51,7 +51,7 @@ pub(crate) async fn recheck(job: Job, open: Vec<StoredDifference>) -> Result<()>
 /// Resolves the differences of a table that the task no longer has, once its sweep has ended. The
 /// extra rows of a merged table are filed under its first shard, and they must stop that sweep.
 async fn resolve_departed(job: &Job, open: &[StoredDifference]) -> Result<()> {
-    let mut checkout = job.context.check_out_for_scan().await?;
+    let mut checkout = job.check_out().await?;
     checkout.await_replication(OWN).await?;
     let membership = membership(&job.context.subtask, &mut checkout.servers.target).await?;
     checkout.release();
@@ -95,7 +95,7 @@ async fn resolve_equal(
     let mut obsolete = Vec::new();
     for (scope, open) in [(entry.own_scope(), own), (Scope::AllShards, of_group)] {
         for batch in open.chunks(MAX_KEYS) {
-            let mut checkout = job.context.check_out_for_scan().await?;
+            let mut checkout = job.check_out().await?;
             let Ok(comparison) =
                 entry.plan(scope, &job.context.subtask, &mut checkout.servers).await?
             else {

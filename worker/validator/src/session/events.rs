@@ -89,18 +89,20 @@ impl Session<'_> {
                     )
                     .await?;
             }
-            Event::Scanned { table, cursor, counter, n_leftovers } => {
+            Event::Scanned { table, cursor, counter, n_leftovers, cost } => {
                 let Amount { n_rows, n_bytes } =
                     counter.map_or_else(Amount::default, |it| it.read());
                 self.table_results.count_bytes(&table, n_bytes);
+                self.table_results.count_cost(&table, cost);
                 self.table_results.count_leftovers(&table, n_leftovers);
                 self.table_results.advance(&table, cursor, n_rows);
                 self.status.n_rows_compared += n_rows + n_leftovers;
             }
             Event::Finished { table, state, notes } => self.finish(&table, state, notes),
             Event::Equal(equal) => {
-                for EqualTable { table, n_rows, notes } in equal {
+                for EqualTable { table, n_rows, cost, notes } in equal {
                     if matches!(&kind, JobKind::Bundle { tables, .. } if tables.contains(&table)) {
+                        self.table_results.count_cost(&table, cost);
                         self.table_results.advance(&table, (0, None), n_rows);
                         self.status.n_rows_compared += n_rows;
                         self.finish(&table, TableState::Compared, notes);

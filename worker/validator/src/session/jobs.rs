@@ -19,7 +19,7 @@ use tokio::{sync::mpsc, time::Instant};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
-    context::Context,
+    context::{Context, Cost},
     error::Result,
     job::{Event, Job, JobId},
 };
@@ -61,6 +61,8 @@ impl Jobs {
                 id: 0,
                 began_at: Instant::now(),
                 is_requested: false,
+                is_rescan: false,
+                cost: Cost::default(),
                 context,
                 events: events_tx,
             },
@@ -74,6 +76,7 @@ impl Jobs {
         F: Future<Output = Result<()>> + Send + 'static,
     {
         self.next.began_at = Instant::now();
+        self.next.cost = Cost::default();
         self.running.insert(self.next.id, (kind, self.next.clone().spawn(work)));
         self.next.id += 1;
     }

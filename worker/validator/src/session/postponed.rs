@@ -7,21 +7,15 @@
 
 use std::collections::BTreeSet;
 
-use dm_model::human;
+use dm_model::{TableName, human};
 use tracing::info;
 
 use super::{JobKind, Session};
-use crate::error::Result;
 
-/// Reads the cutover's request, and leaves out the tables in which replication has missed a row (a
+/// Applies the cutover's request, without the tables in which replication has missed a row (a
 /// *divergence*). Must precede each save of the status, which could otherwise report progress past
 /// such a row.
-pub(super) async fn poll(session: &mut Session<'_>) -> Result<()> {
-    let mut tables = if session.is_urgent && session.follows() {
-        session.store.postponed().await?
-    } else {
-        BTreeSet::new()
-    };
+pub(super) fn apply(session: &mut Session<'_>, mut tables: BTreeSet<TableName>) {
     tables.retain(|table| !session.inbox.has_unscanned_divergence(table));
 
     let former = std::mem::replace(&mut *session.context.postponed.lock(), tables.clone());
@@ -36,6 +30,4 @@ pub(super) async fn poll(session: &mut Session<'_>) -> Result<()> {
     if !session.jobs.has(&JobKind::Follower) {
         session.status.postponed = None;
     }
-
-    Ok(())
 }

@@ -5,7 +5,7 @@
 //! `Mode::Full` follows changes and repeats passes. `Mode::Fast` only follows, except for a
 //! `recovery_pass` after changes were missed. An operator requests a pass by raising `min_pass`.
 //! While a cutover waits (`is_urgent`), passes are not repeated, but tables that another writer has
-//! outdated are scanned again, and so are those that the cutover names because of cascades.
+//! outdated are scanned again, and so are those that the cutover names.
 //!
 //! A *session* is here one run of the validator's main loop, not a worker's connection to the
 //! leader. A *bundle* is one job that scans many small tables. `inbox.unanswered` has replication's
@@ -301,8 +301,9 @@ impl Session<'_> {
                 .await?;
             let cursor = self.begin_scan(&table);
             let is_requested = self.inbox.unanswered.contains_key(&table);
+            let is_rescan = self.table_results.is_rescanned(&table);
             self.jobs.spawn(JobKind::Scan { table, pass: self.status.pass }, |job| {
-                scan::run(Job { is_requested, ..job }, entry, cursor, open)
+                scan::run(Job { is_requested, is_rescan, ..job }, entry, cursor, open)
             });
         }
 
@@ -332,8 +333,9 @@ impl Session<'_> {
             entries.retain(|entry| !differing.contains(&entry.shard.name));
         }
 
+        let is_rescan = tables.iter().any(|table| self.table_results.is_rescanned(table));
         self.jobs.spawn(JobKind::Bundle { tables, pass: self.status.pass }, |job| {
-            bundle::run(job, entries)
+            bundle::run(Job { is_rescan, ..job }, entries)
         });
 
         Ok(())
@@ -343,7 +345,7 @@ impl Session<'_> {
     fn begin_scan(&mut self, table: &TableName) -> Option<(usize, Option<RowKey>)> {
         let cursor = self.table_results.begin_scan(table, clock::wall());
         let config = &self.subtask.config;
-        if config.scans_replica {
+        if config.scans_replica && !self.table_results.is_rescanned(table) {
             self.table_results.note_replica(
                 table,
                 format!("{}:{}", config.scan_from().host, config.scan_from().port),

@@ -4,6 +4,8 @@
 //! a later comparison or an operator resolves it, an operator ignores it, or the validator
 //! *repairs* it by writing the source's row to the target.
 
+use std::collections::BTreeMap;
+
 use dm_model::{TableName, UnixMillis, quoting::literal};
 use dm_mysql::{Error, Result};
 use dm_runtime::clock;
@@ -62,6 +64,20 @@ impl ValidationStore {
         let rows =
             self.select("DISTINCT src_schema, src_table", DIFFERENCE, &selection.to_sql()).await?;
         Ok(rows.into_iter().map(|(schema, table)| TableName { schema, table }).collect())
+    }
+
+    /// When a row of each source table was last repaired.
+    ///
+    /// # Errors
+    /// The target does not answer.
+    pub async fn last_repairs(&mut self) -> Result<BTreeMap<TableName, UnixMillis>> {
+        let repaired =
+            Selection { states: Some(&[DifferenceState::Repaired]), ..Selection::default() };
+        let rest = format!("{} GROUP BY src_schema, src_table", repaired.to_sql());
+        let rows = self.select("src_schema, src_table, MAX(changed_at)", DIFFERENCE, &rest).await?;
+
+        let entry = |(schema, table, time)| (TableName { schema, table }, UnixMillis(time));
+        Ok(rows.into_iter().map(entry).collect())
     }
 
     pub async fn difference_counts(&mut self) -> Result<DifferenceCounts> {
