@@ -14,6 +14,7 @@
 //!
 //! Compatibility: fields are only added, with new numbers; a removed field is reserved.
 
+pub mod cached_status;
 pub mod cluster;
 pub mod convert;
 pub mod cutover;

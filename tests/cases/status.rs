@@ -4,6 +4,7 @@
 //! With real servers, masters, workers and dmctl. The binaries must be built (`make build`).
 
 mod ask;
+mod confirmed;
 mod fields;
 mod hung;
 mod survival;

@@ -1,6 +1,6 @@
 //! The gRPC service on a worker's own port. It returns the worker's configuration, its log and the
-//! rows that the target has rejected (`dmctl show-refused-row`), purges relay logs, and runs jobs.
-//! Other commands arrive on the worker's connection to the DM-master leader.
+//! rows that the target has rejected (`dmctl show-refused-row`), confirms `synced`, purges relay
+//! logs, and runs jobs. Other commands arrive on the worker's connection to the DM-master leader.
 //!
 //! A *job* is work that a master delegates to a worker, such as checking a dump.
 
@@ -8,7 +8,7 @@ mod job;
 
 use dm_access::Digest;
 use dm_config::worker::ResolvedWorker;
-use dm_model::SourceId;
+use dm_model::{SourceId, SubtaskId, TaskName};
 use dm_proto::pb::{
     self, GetCfgRequest, GetCfgResponse, ShowRefusedRowsRequest, ShowRefusedRowsResponse,
     worker_server::{Worker, WorkerServer},
@@ -129,6 +129,19 @@ impl Worker for WorkerService {
     ) -> Result<Response<pb::ListCopyProgressResponse>, Status> {
         let tables = self.statuses.copy_progress(&self.admit(request)?.task);
         Ok(Response::new(pb::ListCopyProgressResponse { result: true, msg: String::new(), tables }))
+    }
+
+    async fn confirm_synced(
+        &self,
+        request: Request<pb::ConfirmSyncedRequest>,
+    ) -> Result<Response<pb::ConfirmSyncedResponse>, Status> {
+        let pb::ConfirmSyncedRequest { task, source } = self.admit(request)?;
+        let (Ok(task), Ok(source)) = (TaskName::parse(task), SourceId::parse(source)) else {
+            return Err(Status::invalid_argument("the name of the task or source is not valid"));
+        };
+
+        let sync = self.statuses.confirm_synced(&SubtaskId::new(task, source)).await;
+        Ok(Response::new(pb::ConfirmSyncedResponse { sync }))
     }
 
     async fn purge_relay(

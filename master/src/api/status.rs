@@ -1,9 +1,10 @@
-//! `query-status`: made from the newest reports in memory and from the state. Workers are never
-//! asked.
+//! `query-status`: made from the newest reports in memory and from the state. Only
+//! [`confirmation`] asks the workers.
 //!
 //! Reports arrive with the workers' heartbeats; those of an earlier epoch are stale. An *unresolved
 //! group* is a merged table whose DDL waits for some of its source tables (shards).
 
+pub(crate) mod confirmation;
 pub(crate) mod copy_progress;
 pub(crate) mod explain;
 pub(crate) mod timeline;

@@ -62,13 +62,14 @@ impl Console {
         task: &str,
     ) -> Result<pb::QueryStatusListResponse, Failure> {
         let request = pb::QueryStatusListRequest { name: task.to_owned(), sources: Vec::new() };
-        let mut status = self.api.query_status(caller.request(request.clone())).await?.into_inner();
+        let request = || dm_proto::cached_status::allow(caller.request(request.clone()));
+        let mut status = self.api.query_status(request()).await?.into_inner();
 
         // A successful answer has a `msg` only if it comes from this master's own, possibly stale
         // state. If there is a leader by now, an election has just ended, so the request is
         // repeated.
         if status.result && !status.msg.is_empty() && self.api.context.cluster.leader().is_some() {
-            status = self.api.query_status(caller.request(request)).await?.into_inner();
+            status = self.api.query_status(request()).await?.into_inner();
         }
 
         let mut last_known = self.last_known.lock();

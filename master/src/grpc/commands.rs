@@ -9,7 +9,7 @@
 //! - `read`: runs on the leader, or on this master's possibly stale state if no leader answers.
 
 use dm_access::audit::Outcome;
-use dm_proto::pb;
+use dm_proto::{cached_status, pb};
 use futures::{StreamExt, future::BoxFuture, stream};
 use prost::Message;
 use tonic::{Request, Response, Status};
@@ -82,6 +82,42 @@ macro_rules! commands {
     };
 }
 
+/// The status from the workers' reports. For a user's question about one task, the workers then
+/// confirm each `synced`. For a forwarded request, the master that has sent it does that.
+fn confirmed_status(
+    api: &ApiService,
+    request: Request<pb::QueryStatusListRequest>,
+) -> BoxFuture<'_, Result<Response<pb::QueryStatusListResponse>, Status>> {
+    let (metadata, extensions, message) = request.into_parts();
+    let is_cached = message.name.is_empty()
+        || cached_status::is_allowed(&metadata)
+        || forward::was_forwarded(&metadata);
+    let read = move || {
+        reported_status(
+            api,
+            Request::from_parts(metadata.clone(), extensions.clone(), message.clone()),
+        )
+    };
+
+    Box::pin(async move {
+        let mut response = read().await?;
+        if !is_cached {
+            let later = async { Ok(read().await?.into_inner()) };
+            status::confirmation::confirm(&api.context, response.get_mut(), later).await?;
+        }
+        Ok(response)
+    })
+}
+
+fn reported_status(
+    api: &ApiService,
+    request: Request<pb::QueryStatusListRequest>,
+) -> BoxFuture<'_, Result<Response<pb::QueryStatusListResponse>, Status>> {
+    Box::pin(async move {
+        read!(api, request, Rpc::QueryStatus, QueryStatus, query_status, status::query)
+    })
+}
+
 commands! {
     // Rpc         Role     kind  method(Request) -> Response = handler;
     StartTask      Operator write start_task(StartTaskRequest) -> StartTaskResponse
@@ -96,8 +132,6 @@ commands! {
         = start_task::check;
     CheckProgress  Viewer   read  check_progress(CheckProgressRequest) -> CheckProgressResponse
         = start_task::progress;
-    QueryStatus    Viewer   read  query_status(QueryStatusListRequest) -> QueryStatusListResponse
-        = status::query;
     OfflineMember  Admin    write offline_member(OfflineMemberRequest) -> OfflineMemberResponse
         = member::offline;
     ListMember     Viewer   read  list_member(ListMemberRequest) -> ListMemberResponse
@@ -207,6 +241,7 @@ commands! {
 
     // requests that are written by hand below, and those of other services
     @others {
+        QueryStatus   Viewer;
         OperateSource Admin;
         GetCfg        Viewer;
         GetDiagnostics Operator;
@@ -228,6 +263,13 @@ commands! {
     }
 
     @by_hand {
+        async fn query_status(
+            &self,
+            request: Request<pb::QueryStatusListRequest>,
+        ) -> Result<Response<pb::QueryStatusListResponse>, Status> {
+            confirmed_status(self, request).await
+        }
+
         async fn operate_source(
             &self,
             request: Request<pb::OperateSourceRequest>,

@@ -1,5 +1,5 @@
-//! The newest report of every subtask, as heartbeats bring them. `query-status` reads it and never
-//! asks a worker.
+//! The newest report of every subtask, as heartbeats bring them. `query-status` reads it, and asks
+//! a worker only to confirm `synced`.
 
 use std::collections::BTreeMap;
 

@@ -4,7 +4,7 @@
 //! If the source is itself a replica, its channels (`SHOW REPLICA STATUS`) show how far it is
 //! behind its primary.
 
-use std::{convert::Infallible, time::Duration};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use dm_config::db::DbConfig;
 use dm_feed::{
@@ -20,7 +20,8 @@ const MAX_AGE: Duration = Duration::from_secs(2);
 
 static OF_PAUSED: Answers<DbConfig, ChannelReading> = Answers::new();
 
-/// For a running subtask. Runs until it is dropped.
+/// For a running subtask. Runs until it is dropped. So long, a question about `synced` may trigger
+/// the same poll.
 pub(super) async fn follow(
     source: Source,
     subtask: &ResolvedSubtask,
@@ -29,6 +30,9 @@ pub(super) async fn follow(
     if !subtask.config.mode.has_sync() {
         return std::future::pending().await;
     }
+
+    let source = Arc::new(source);
+    cell.confirmation().offer(&source);
 
     let mut polls = LogEnd::follow(&source);
     loop {

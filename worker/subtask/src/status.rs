@@ -2,14 +2,15 @@
 //! `/metrics` read it.
 //!
 //! A lock is held only while fields are copied. The status travels to the leader with each
-//! heartbeat, so `query-status` never asks a busy or hanging worker. Values that must grow while
-//! nothing happens (the lag, the age of a pause) are stored as points in time and computed when
-//! they are read (`wire`). So they also grow when a unit hangs.
+//! heartbeat, so `query-status` asks a worker only to confirm `synced`. Values that must grow
+//! while nothing happens (the lag, the age of a pause) are stored as points in time and computed
+//! when they are read (`wire`). So they also grow when a unit hangs.
 //!
 //! A subtask is *unsettled* while a statement that it has sent has no answer, and may still take
 //! effect in the target.
 
 pub mod bottleneck;
+pub mod confirmation;
 pub mod copy_activity;
 pub mod recent_ddls;
 pub mod refused_row;
@@ -33,8 +34,8 @@ pub use self::view::{
     TableView, UnitView,
 };
 use self::{
-    copy_activity::CopyActivity, recent_ddls::RecentDdls, refused_row::RefusedRows,
-    shard_changes::ShardChanges,
+    confirmation::Confirmation, copy_activity::CopyActivity, recent_ddls::RecentDdls,
+    refused_row::RefusedRows, shard_changes::ShardChanges,
 };
 use crate::{assignment::Former, counters::SubtaskMetrics, owner_watch};
 
@@ -50,6 +51,7 @@ pub struct StatusCell {
     throttle: Throttle,
     relay: Relay,
     owner_watch: owner_watch::Slot,
+    confirmation: Confirmation,
     urgent: Arc<Notify>,
 }
 
@@ -78,6 +80,10 @@ impl StatusCell {
 
     pub fn owner_watch(&self) -> &owner_watch::Slot {
         &self.owner_watch
+    }
+
+    pub fn confirmation(&self) -> &Confirmation {
+        &self.confirmation
     }
 
     pub fn recent_ddls(&self) -> &RecentDdls {
@@ -167,6 +173,7 @@ impl StatusRegistry {
             throttle: Throttle::default(),
             relay: self.relay(&id.source),
             owner_watch: owner_watch::Slot::default(),
+            confirmation: Confirmation::default(),
             urgent: Arc::clone(&self.urgent),
         };
 
@@ -216,6 +223,13 @@ impl StatusRegistry {
             }
         };
         self.cells().into_iter().map(report).collect()
+    }
+
+    /// The status of replication, in which `synced` covers every commit before this call. Takes up
+    /// to two seconds. `None` if the subtask does not replicate on this worker.
+    pub async fn confirm_synced(&self, id: &SubtaskId) -> Option<pb::SyncStatus> {
+        let cell = self.cells.lock().get(id).cloned()?;
+        cell.confirmation.ask(|| cell.read()).await
     }
 
     /// All tables in the full copies of a task. A heartbeat has only the first few.

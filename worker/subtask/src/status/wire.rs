@@ -283,7 +283,7 @@ pub(super) fn copy_progress(id: &SubtaskId, view: &StatusView) -> Vec<pb::CopyPr
     view.load().into_iter().flat_map(|load| load.tables.iter()).map(message).collect()
 }
 
-fn sync(view: &StatusView, sync: &SyncView, now: UnixMillis) -> pb::SyncStatus {
+pub(super) fn sync(view: &StatusView, sync: &SyncView, now: UnixMillis) -> pb::SyncStatus {
     let is_running = is_running(view);
     let recent = if is_running { to_i64(sync.recent_rps) } else { 0 };
     let cascade = if is_running { sync.cascade.as_deref() } else { None };
