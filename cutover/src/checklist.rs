@@ -56,6 +56,7 @@ use self::{
     accounts::{Accounts, PlanInputs},
     objects::{Objects, Purpose},
     schema::Schema,
+    settings::charsets::{Application, Charsets},
 };
 pub(crate) use self::{
     definitions::{definition, stored_objects, unless_denied},
@@ -89,10 +90,12 @@ pub struct Review {
     pub fingerprint: Fingerprint,
     /// The findings about passwords that a login removes, each with the user name.
     awaiting_login: Vec<(String, Finding)>,
+    charsets: Charsets,
 }
 
 impl Review {
-    /// Counts as verified the passwords with which a proxy has logged in to both servers.
+    /// Counts as verified the passwords with which a proxy has logged in to both servers, and
+    /// leaves the client charsets that it has seen to the item Proxies.
     pub fn credit_logins(&mut self, census: &Census) {
         // The proxy may not have tried a session that is pinned.
         let movable = census
@@ -101,10 +104,12 @@ impl Review {
             .filter(|session| session.login_error.is_empty() && session.pin.is_empty());
         let users: BTreeSet<_> = movable.map(|session| &session.user).collect();
 
-        for (_, proven) in self.awaiting_login.iter().filter(|(user, _)| users.contains(user)) {
-            for item in &mut self.items {
-                item.findings.retain(|finding| finding != proven);
-            }
+        let proven = self.awaiting_login.iter().filter(|(user, _)| users.contains(user));
+        let mut settled = self.charsets.superseded_by(census);
+        settled.extend(proven.map(|(_, finding)| finding));
+
+        for item in &mut self.items {
+            item.findings.retain(|finding| !settled.contains(&finding));
         }
     }
 }
@@ -155,9 +160,16 @@ pub async fn review(
     }
     schema.findings.splice(..0, shard_column::review(migration, inventory, &recorded.digests));
 
-    let settings =
+    let application = Application {
+        users: &accounts.plan.users,
+        recorded: &recorded.charsets,
+        collations: &collations,
+    };
+    let charsets = Box::pin(Charsets::read(migration, application)).await?;
+    let Item { topic, summary, findings, .. } =
         Box::pin(settings::review(migration, inventory, &objects.in_sources, collations, recorded))
             .await?;
+    let settings = Item::new(topic, summary, charsets.findings().chain(findings).collect());
 
     let mut scripts: Vec<(String, Vec<Section>)> = vec![
         ("schema".to_owned(), repairs),
@@ -177,6 +189,7 @@ pub async fn review(
         awaiting_login: accounts.awaiting_login(),
         target_only_accounts: accounts.plan.target_only_accounts,
         fingerprint,
+        charsets,
     })
 }
 

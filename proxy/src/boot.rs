@@ -45,6 +45,7 @@ use tracing::{info, warn};
 
 use crate::{
     accounts::Accounts,
+    charsets::Charsets,
     flags::Flags,
     gate_driver::{GateDriver, View},
     handover::{InheritedSockets, Offer},
@@ -190,7 +191,9 @@ async fn run(flags: &Flags, host: &str, store: &Arc<Store>) -> Result<()> {
     }
 
     let tap = Tap::default();
-    let recorder = Some(recorders(tap.clone(), (!flags.no_workload).then(|| recording.clone())));
+    let charsets = Charsets::default();
+    let workload = (!flags.no_workload).then(|| recording.clone());
+    let recorder = Some(recorders(tap.clone(), charsets.clone(), workload));
     let (service, sessions) =
         Service::new(listener, Options { source, target, authenticator, recorder });
 
@@ -200,6 +203,7 @@ async fn run(flags: &Flags, host: &str, store: &Arc<Store>) -> Result<()> {
         sessions,
         accounts,
         recording,
+        charsets,
         mirror,
         servers: servers.clone(),
         is_exposed,
@@ -261,10 +265,11 @@ async fn run(flags: &Flags, host: &str, store: &Arc<Store>) -> Result<()> {
 /// since the command.
 fn recorders(
     tap: Tap,
+    charsets: Charsets,
     recording: Option<Recording>,
 ) -> Arc<dyn Fn() -> Box<dyn Recorder> + Send + Sync> {
     Arc::new(move || -> Box<dyn Recorder> {
-        let mut all = vec![tap.recorder()];
+        let mut all = vec![tap.recorder(), charsets.recorder()];
         all.extend(recording.as_ref().map(Recording::recorder));
         Box::new(all)
     })

@@ -13,6 +13,7 @@
 
 mod accounts;
 mod boot;
+mod charsets;
 mod flags;
 mod gate_driver;
 mod handover;

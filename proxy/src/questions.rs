@@ -13,12 +13,13 @@ use dm_proto::proxy::{
 use dm_proxy_mirror::Mirror;
 use dm_proxy_sessions::{Handle, Report};
 
-use crate::{accounts::Accounts, recording::Recording, servers::Servers};
+use crate::{accounts::Accounts, charsets::Charsets, recording::Recording, servers::Servers};
 
 pub(crate) struct QuestionHandler {
     pub(crate) sessions: Handle,
     pub(crate) accounts: Accounts,
     pub(crate) recording: Recording,
+    pub(crate) charsets: Charsets,
     pub(crate) mirror: Mirror,
     pub(crate) servers: Servers,
     /// Clients on other hosts can connect. For the others, the proxy does not change the host that
@@ -67,7 +68,8 @@ impl QuestionHandler {
             tables.retain(|table| named.insert((user.clone(), table.clone())));
         }
 
-        Ok(Census { sessions: reports.into_iter().map(client_session).collect(), exposed_ips })
+        let sessions = reports.into_iter().map(client_session).collect();
+        Ok(Census { sessions, exposed_ips, charsets: self.charsets.list() })
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod accounts;
 mod behaviour;
+mod charsets;
 mod differential;
 mod hindrances;
 mod later_databases;

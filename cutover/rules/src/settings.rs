@@ -7,6 +7,7 @@
 //! is the target. A *probe* here is a condition that both servers evaluate.
 
 mod application;
+pub mod charsets;
 mod probes;
 mod timestamps;
 mod variables;

@@ -30,7 +30,10 @@ use self::{
     problem::{Obstacle, ProxyProblem},
     unmigrated::Unmigrated,
 };
-use crate::{Failure, Inventory, Migration, Result, checklist::ObjectUpdate};
+use crate::{
+    Failure, Inventory, Migration, Result,
+    checklist::{ObjectUpdate, settings::charsets},
+};
 
 /// `proxies` has the name of each attached proxy, and its census or why there is none. `own_locks`
 /// are the accounts that DM has locked in the target and will unlock. The cutover applies `update`
@@ -68,6 +71,8 @@ pub async fn review_proxies(
     }
 
     findings.extend(Box::pin(exposure::review(migration, source, proxies)).await?);
+    findings
+        .extend(Box::pin(charsets::review_proxied(migration, inventory, source, proxies)).await?);
 
     // A finding names only its first few sessions, so those that have been pinned longest come
     // first.

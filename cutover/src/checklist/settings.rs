@@ -5,6 +5,8 @@
 //! depend on it. That SQL is the recorded statements, and the definitions of tables, views and
 //! stored programs. A *probe* here is an SQL condition whose result shows how a server behaves.
 
+pub(super) mod charsets;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::{SystemTime, UNIX_EPOCH},
@@ -48,6 +50,8 @@ pub struct Recorded<'a> {
     pub is_checked: bool,
     /// The variables that all its sessions set by themselves.
     pub own_variables: Vec<&'a str>,
+    /// The charsets that its sessions have set. `None` stands for sessions that have set none.
+    pub charsets: BTreeSet<Option<&'a str>>,
 }
 
 /// The findings that no assignment of a variable fixes.

@@ -132,6 +132,7 @@ pub fn recorded(report: &Report) -> Recorded<'_> {
         is_complete: report.has_all_statements(),
         is_checked: report.checked.n_kinds > 0,
         own_variables: report.own_variables.unwrap_or_default().names(),
+        charsets: report.samples.iter().map(|sample| sample.settings.charset()).collect(),
     }
 }
 

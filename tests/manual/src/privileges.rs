@@ -71,6 +71,7 @@ rows! {
     OverrideReadOnly, "source", "write in spite of `read_only`";
     ReadDigests, "source", "[check statements](../verify/statements.md)";
     FindProxies, "source", "find proxies that the masters do not know";
+    ReadCharsets, "source", "find [client charsets](../reference/cutover.md#client-charsets)";
     ReadViews, "both", "read views";
     ReadTriggers, "both", "read triggers";
     ReadEvents, "both", "read events";

@@ -64,6 +64,8 @@ pub enum Duty {
     ReadDigests,
     /// Finding the connections of proxies in `performance_schema`, if that is enabled.
     FindProxies,
+    /// Reading the client charsets of sessions from `performance_schema`, if that is enabled.
+    ReadCharsets,
 
     ReadViews,
     ReadTriggers,
@@ -297,6 +299,11 @@ impl Duty {
                 select("performance_schema", "events_statements_summary_by_digest")
             }
             Self::FindProxies => select("performance_schema", "session_connect_attrs"),
+            Self::ReadCharsets if mysql((5, 7, 0)) => ["threads", "variables_by_thread"]
+                .into_iter()
+                .flat_map(|table| select("performance_schema", table))
+                .collect(),
+            Self::ReadCharsets => Vec::new(),
 
             Self::ReadViews => migrated(&["SHOW VIEW"]),
             Self::ReadTriggers | Self::CreateTriggers => migrated(&["TRIGGER"]),

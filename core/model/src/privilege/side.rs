@@ -102,7 +102,7 @@ impl Side {
     fn to_leave(self) -> Vec<Duty> {
         let mut duties = Duty::to_block_accounts(self.platform);
         if self.has_performance_schema {
-            duties.extend([Duty::ReadDigests, Duty::FindProxies]);
+            duties.extend([Duty::ReadDigests, Duty::FindProxies, Duty::ReadCharsets]);
         }
 
         duties

@@ -101,6 +101,8 @@ pub struct Plan {
     pub unambiguous: BTreeSet<String>,
     /// The compared accounts, without roles.
     pub n_accounts: usize,
+    /// The user names of those accounts in the sources.
+    pub users: BTreeSet<String>,
     /// The accounts whose administrative privileges are not copied, each with a list of those.
     pub administrative: BTreeMap<String, String>,
     /// The accounts that reach the migrated databases only in the target, and that are not DM's.

@@ -22,6 +22,11 @@ impl Identity {
         Some(&self.login.database[..]).filter(|name| !name.is_empty())
     }
 
+    /// The ID of the collation that the client has asked for. It determines the session's charset.
+    pub fn collation(&self) -> u16 {
+        self.login.collation
+    }
+
     /// What the client has negotiated with the proxy.
     pub fn capabilities(&self) -> CapabilityFlags {
         self.login.capabilities

@@ -99,6 +99,7 @@ impl<'a> Planner<'a> {
             }
 
             plan.n_accounts += 1;
+            plan.users.insert(wanted.account.user.clone());
             let administrative = wanted.source.administrative(wanted.account);
             plan.administrative.extend(
                 (!administrative.is_empty()).then(|| (name.clone(), short_list(administrative))),
