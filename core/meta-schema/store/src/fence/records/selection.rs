@@ -112,22 +112,12 @@ pub async fn removed_sources(
 
     let mut selections = read(conn, target, &condition).await?;
     selections.retain(|_, selection| selection.is_shard);
-    if selections.is_empty() {
-        return Ok(Vec::new());
-    }
-
-    // A source's tables are those with a stored definition, and the *unseen* ones, which have none.
-    let mut unseen = super::task_fact::unseen_tables(conn, target).await?;
-    let mut stored = table_def::tables_of_task(conn, target).await?;
     let mut removed = Vec::new();
 
-    for (source, Selection { rules, address, .. }) in selections {
-        let mut tables = stored.remove(&source).unwrap_or_default().tables;
-        tables.retain(|_, existence| *existence != Existence::Gone);
-        let tables = tables.into_keys().chain(unseen.remove(&source).unwrap_or_default());
-
-        let id = SourceId::parse(source).map_err(corrupt)?;
-        let targets = rules.targets_of(&id, tables).map_err(corrupt)?;
+    for SourceTables { id, selection, tables } in with_tables(conn, target, selections).await? {
+        let Selection { rules, address, .. } = selection;
+        let existing = tables.into_iter().filter(|(_, existence)| *existence != Existence::Gone);
+        let targets = rules.targets_of(&id, existing.map(|(table, _)| table)).map_err(corrupt)?;
         removed.push(RemovedSource { id, address, rules, targets });
     }
 
@@ -145,25 +135,46 @@ pub async fn written_tables(
 ) -> Result<BTreeMap<SourceId, BTreeSet<TableName>>> {
     let selections = load_of_task(conn, target).await?;
     let mut written = BTreeMap::new();
-    if selections.is_empty() {
-        return Ok(written);
-    }
 
-    let mut unseen = super::task_fact::unseen_tables(conn, target).await?;
-    let mut stored = table_def::tables_of_task(conn, target).await?;
-    for (source, Selection { rules, .. }) in selections {
+    for SourceTables { id, selection, tables } in with_tables(conn, target, selections).await? {
         // A dropped shard may have left its rows, so tables that are gone count too.
-        let tables = stored.remove(&source).unwrap_or_default().tables.into_keys();
-        let tables = tables.chain(unseen.remove(&source).unwrap_or_default());
-
-        let id = SourceId::parse(source).map_err(corrupt)?;
-        let router = rules.router(&id).map_err(corrupt)?;
-        let routes = tables.filter_map(|table| router.route_table(&table, id.as_str()).ok());
+        let router = selection.rules.router(&id).map_err(corrupt)?;
+        let routes = tables.keys().filter_map(|table| router.route_table(table, id.as_str()).ok());
         let targets = routes.map(|route| route.table).collect();
         written.insert(id, targets);
     }
 
     Ok(written)
+}
+
+struct SourceTables {
+    id: SourceId,
+    selection: Selection,
+    /// Those with a stored entry, and the *unseen* ones, which have no definition and exist.
+    tables: BTreeMap<TableName, Existence>,
+}
+
+/// Adds its tables to the selection of each source.
+async fn with_tables(
+    conn: &mut Conn,
+    target: &FenceTarget,
+    selections: BTreeMap<String, Selection>,
+) -> Result<Vec<SourceTables>> {
+    if selections.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let mut unseen = super::task_fact::unseen_tables(conn, target).await?;
+    let mut stored = table_def::tables_of_task(conn, target).await?;
+    let of_source = |(source, selection): (String, Selection)| {
+        let mut tables = stored.remove(&source).unwrap_or_default().tables;
+        let unseen = unseen.remove(&source).into_iter().flatten();
+        tables.extend(unseen.map(|table| (table, Existence::Exists)));
+
+        Ok(SourceTables { id: SourceId::parse(source).map_err(corrupt)?, selection, tables })
+    };
+
+    selections.into_iter().map(of_source).collect()
 }
 
 /// The tables that any shard of the task has migrated, and for which `is_excluded` holds now. A
