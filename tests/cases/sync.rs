@@ -43,6 +43,7 @@ mod start;
 mod statement_format;
 mod suspended;
 mod table_copy;
+mod twins;
 mod types;
 mod waiting;
 mod whole_ddls;

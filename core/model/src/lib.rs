@@ -27,7 +27,7 @@ pub use flavor::Flavor;
 pub use gtid::GtidSet;
 pub use id::{ClusterId, Epoch, Incarnation, NodeId, Revision, SessionId};
 pub use location::Location;
-pub use name::{MasterName, SourceId, SubtaskId, TableName, TaskName, WorkerName};
+pub use name::{MasterName, NameRule, SourceId, SubtaskId, TableName, TaskName, WorkerName};
 pub use position::BinlogPosition;
 pub use product::Product;
 pub use server::{Provider, ServerRun};

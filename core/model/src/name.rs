@@ -3,11 +3,13 @@
 //! `Shop` and `shop` are two tasks.
 
 mod progress_table;
+mod rule;
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::rule::NameRule;
 use crate::quoting::quote_identifier;
 
 /// Why a text is not a name.

@@ -72,6 +72,8 @@ pub struct GatheredSource {
     pub tables: Vec<SourceTable>,
     /// The ghost tables of online schema changes of those tables. The task need not include them.
     pub ghosts: Vec<TableName>,
+    /// The views that the task includes, each with its name in the target.
+    pub views: Vec<(TableName, TableName)>,
     /// The copies of reference tables that are not migrated, each with its target.
     pub reference_copies: Vec<(TableName, TableName)>,
     /// False if `tables` come from a dump that was not read completely.
@@ -146,6 +148,7 @@ pub(super) async fn source(subtask: &SubtaskConfig, steps: &Steps) -> Seen<Gathe
         grants,
         tables,
         ghosts,
+        views: Vec::new(),
         reference_copies: Vec::new(),
         has_all_tables: false,
         binlogs,
@@ -232,6 +235,7 @@ async fn read_source(
     let capabilities = capabilities::of_source(&mut conn, &facts).await?;
     let mut tables = Vec::new();
     let mut ghosts = Vec::new();
+    let mut views = Vec::new();
     let mut reference_copies = Vec::new();
     let mut schemas = Vec::new();
 
@@ -245,6 +249,7 @@ async fn read_source(
         let names: Vec<&TableName> =
             entries.iter().filter(|entry| entry.is_table()).map(|entry| &entry.name).collect();
         ghosts = ghost_tables(subtask, &names, |name| rules.block_allow.allows_table(name));
+        views = routed_views(&rules, &entries);
 
         for name in names.into_iter().filter(|name| rules.block_allow.is_reference_copy(name)) {
             let routed = rules.router.route_table(name, subtask.id.source.as_str());
@@ -349,6 +354,7 @@ async fn read_source(
         grants,
         tables,
         ghosts,
+        views,
         reference_copies,
         has_all_tables: true,
         binlogs,
@@ -356,6 +362,16 @@ async fn read_source(
         capabilities,
         prepared,
     })
+}
+
+fn routed_views(
+    rules: &dm_config::subtask::Rules,
+    entries: &[schema::TableEntry],
+) -> Vec<(TableName, TableName)> {
+    let views =
+        entries.iter().filter(|it| it.is_view() && rules.block_allow.allows_table(&it.name));
+    let routed = |name: &TableName| Some(rules.router.route_table(name, "").ok()?.table);
+    views.filter_map(|view| Some((view.name.clone(), routed(&view.name)?))).collect()
 }
 
 /// Those of `names` that are ghosts of an included table among them.
@@ -402,16 +418,13 @@ async fn read_target(
         ddl_jobs::Denied::default()
     };
 
-    let fold = |name: &TableName| match facts.lower_case_table_names {
-        0 => name.clone(),
-        _ => TableName::new(name.schema.to_lowercase(), name.table.to_lowercase()),
-    };
+    let names = dm_model::NameRule::of(&facts);
+    let fold = |name: &TableName| names.fold_table(name);
 
     let schemas = schema::schemas(&mut conn).await?;
-    let wanted_schemas: BTreeSet<_> =
-        wanted.iter().map(|name| name.schema.to_lowercase()).collect();
+    let wanted_schemas: BTreeSet<_> = wanted.iter().map(|name| names.fold(&name.schema)).collect();
     let selected = SelectedSchemas::from_iter(
-        schemas.iter().filter(|name| wanted_schemas.contains(&name.to_lowercase())),
+        schemas.iter().filter(|name| wanted_schemas.contains(&names.fold(name))),
     );
 
     // Asked first, because each missing table would cost a round trip.

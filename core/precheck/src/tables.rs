@@ -10,6 +10,8 @@
 //! that it writes existing rows to the target, `reads_dump` that these come from dump files, and
 //! `has_sync` that it replicates the binlog.
 
+mod twins;
+
 use std::collections::BTreeMap;
 
 use dm_config::{SubtaskConfig, TaskConfig};
@@ -480,7 +482,8 @@ fn routes(task: &TaskConfig, subtasks: &[SubtaskConfig], seen: &[GatheredServers
     }
 
     findings.extend(without_one_origin(subtasks, seen, &sources_by_target));
-    findings.extend(clashes(task.shard_mode.is_some(), task.case_sensitive, &sources_by_target));
+    findings.extend(merges(task.shard_mode.is_some(), &sources_by_target));
+    findings.extend(twins::findings(seen));
     Check::new(
         "table route check",
         "check whether tables are routed to one target table each",
@@ -528,13 +531,8 @@ fn without_one_origin(
     n_origins.into_iter().filter_map(finding).collect()
 }
 
-/// Several tables go to one table without a shard mode, or names differ only in upper and lower
-/// case.
-fn clashes(
-    is_sharded: bool,
-    is_case_sensitive: bool,
-    sources_by_target: &BTreeMap<TableName, Vec<String>>,
-) -> Vec<Finding> {
+/// Several tables go to one table without a shard mode.
+fn merges(is_sharded: bool, sources_by_target: &BTreeMap<TableName, Vec<String>>) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (at, tables) in
         sources_by_target.iter().filter(|(_, tables)| tables.len() > 1 && !is_sharded)
@@ -544,24 +542,6 @@ fn clashes(
             tables.len(),
             tables.join(", ")
         )));
-    }
-
-    if !is_case_sensitive {
-        let mut folded: BTreeMap<(String, String), Vec<&TableName>> = BTreeMap::new();
-        for at in sources_by_target.keys() {
-            folded.entry((at.schema.to_lowercase(), at.table.to_lowercase())).or_default().push(at);
-        }
-
-        for names in folded.into_values().filter(|names| names.len() > 1) {
-            let names: Vec<String> = names.into_iter().map(ToString::to_string).collect();
-            findings.push(
-                Finding::fail(format!(
-                    "[code=26001] target names differ by case only: {}",
-                    names.join(", ")
-                ))
-                .with_code(FindingCode::NamesDifferByCase),
-            );
-        }
     }
 
     findings
@@ -595,13 +575,6 @@ mod tests {
         assert_eq!(judged(&unique, None), [fail, None, None]);
         assert_eq!(judged(&keyless, Some(&primary)), [None; 3]);
         assert_eq!(judged(&primary, Some(&keyless)), [warn, warn, fail]);
-    }
-
-    #[test]
-    fn names_that_differ_by_case_only_fail_unless_case_counts() {
-        let sources_by_target = sources_by_target(&[("T", 1), ("t", 1)]);
-        assert_eq!(clashes(false, false, &sources_by_target)[0].severity, CheckState::Fail);
-        assert_eq!(clashes(false, true, &sources_by_target), []);
     }
 
     #[test]
@@ -646,7 +619,7 @@ mod tests {
     #[test]
     fn merging_without_a_shard_mode_warns() {
         let sources_by_target = sources_by_target(&[("t", 2)]);
-        assert_eq!(clashes(false, false, &sources_by_target)[0].severity, CheckState::Warn);
-        assert_eq!(clashes(true, false, &sources_by_target), []);
+        assert_eq!(merges(false, &sources_by_target)[0].severity, CheckState::Warn);
+        assert_eq!(merges(true, &sources_by_target), []);
     }
 }

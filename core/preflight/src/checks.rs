@@ -299,8 +299,5 @@ impl<'a> Target<'a> {
 }
 
 fn folded(server: &Server, name: &TableName) -> TableName {
-    match server.facts().lower_case_table_names {
-        0 => name.clone(),
-        _ => TableName::new(name.schema.to_lowercase(), name.table.to_lowercase()),
-    }
+    dm_model::NameRule::of(server.facts()).fold_table(name)
 }

@@ -20,8 +20,10 @@ pub mod table_ids;
 
 mod error;
 mod null;
+mod twins;
 
 pub use error::Error;
 pub use event_name::EventName;
 pub use other_sources::OtherSources;
 pub use pattern::{CaseSensitivity, Regexes};
+pub use twins::Twins;

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use self::regexes::LIMIT_MIB;
 pub use self::{
-    conversion::{escape, grant_pattern, literal},
+    conversion::{case_sensitive, escape, grant_pattern, literal},
     regexes::Regexes,
 };
 

@@ -44,7 +44,7 @@ pub(crate) async fn conditions(
     shards: Shards,
     to: &mut Conn,
 ) -> Result<BTreeMap<TableName, String>, Error> {
-    let Ownership { target, others, rules, config, .. } = ownership;
+    let Ownership { target, others, rules, config, takeover, .. } = ownership;
 
     // The tables of other sources are known from two records: `stored` has those with a stored
     // definition, and `unseen` those that had none at their source's last start. A table leaves
@@ -58,7 +58,7 @@ pub(crate) async fn conditions(
             .collect::<Vec<_>>()
     };
 
-    let fold = |name: &TableName| name.to_string().to_lowercase();
+    let fold = |name: &TableName| dm_model::NameRule::of(&takeover.facts).fold_table(name);
 
     // The target tables that other sources feed, and the rules of the sources whose tables are not
     // known yet.

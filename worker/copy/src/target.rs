@@ -397,9 +397,9 @@ fn parse(target: &TableName, sql: &str) -> Result<Table, Error> {
     source::parse(target, sql)
 }
 
-/// Lower case by single characters, as in a server with `lower_case_table_names`.
-pub(super) fn fold(name: &str) -> String {
-    name.chars().filter_map(|letter| letter.to_lowercase().next()).collect()
+/// Equal for names that any server may take for the same.
+fn fold(name: &str) -> String {
+    dm_model::NameRule::TiDb.fold(name)
 }
 
 /// The target table's definition; `None` when there is no such table.

@@ -204,15 +204,10 @@ impl Round<'_> {
         let identities =
             if may_lack_binlog { identity::all(conn, &entries).await? } else { BTreeMap::new() };
         let tables = self.route(entries, identities)?;
-        if source.facts.lower_case_table_names == 0 {
-            return Ok(tables);
-        }
 
         // Replication looks chunks up by the names in row events.
-        let logged =
-            |name: TableName| TableName::new(target::fold(&name.schema), target::fold(&name.table));
-
-        Ok(tables.into_iter().map(|(name, routed)| (logged(name), routed)).collect())
+        let names = dm_model::NameRule::of(&source.facts);
+        Ok(tables.into_iter().map(|(name, routed)| (names.fold_table(&name), routed)).collect())
     }
 }
 

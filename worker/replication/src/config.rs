@@ -47,6 +47,8 @@ pub struct Config {
     pub views: Views,
     /// The source distinguishes `T` and `t` (`lower_case_table_names` is 0).
     pub case_sensitive: bool,
+    /// When two names are the same in the target.
+    pub target_names: dm_model::NameRule,
     pub block_allow: BlockAllowList,
     pub router: Router,
     pub event_filter: EventFilter,

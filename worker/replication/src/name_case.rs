@@ -7,7 +7,7 @@
 //! The tests are in `tests/cases/sync/names.rs`.
 
 use dm_ddl::{Statement, statement::Body};
-use dm_model::TableName;
+use dm_model::{NameRule, TableName};
 
 use crate::config::{Config, Start};
 
@@ -30,12 +30,7 @@ impl Spelling {
 
     /// The name under which the source logs rows.
     pub fn of(self, name: &str) -> String {
-        if self.case_sensitive {
-            return name.to_owned();
-        }
-        // Servers convert each letter separately: `ΟΔΟΣ` becomes `οδοσ`, although a word would end
-        // in `ς`.
-        name.chars().filter_map(|letter| letter.to_lowercase().next()).collect()
+        if self.case_sensitive { name.to_owned() } else { NameRule::MySql.fold(name) }
     }
 
     pub fn of_table(self, name: &TableName) -> TableName {
@@ -79,7 +74,7 @@ mod tests {
     fn names_are_lowered_as_mariadb_lowers_them() {
         let ignoring = Spelling { case_sensitive: false };
         let names =
-            [("Orders", "orders"), ("ΟΔΟΣ", "οδοσ"), ("İx", "ix"), ("naïve_Ä$1", "naïve_ä$1")];
+            [("Orders", "orders"), ("ΟΔΟΣ", "οδοσ"), ("İx", "ix"), ("naïve_Äẞ", "naïve_äẞ")];
         for (given, logged) in names {
             assert_eq!(ignoring.of(given), logged);
             assert_eq!(Spelling { case_sensitive: true }.of(given), given);

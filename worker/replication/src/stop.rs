@@ -176,6 +176,10 @@ pub enum Error {
     OnlineDdl { table: TableName },
     #[error("cannot replicate the online schema change of {table}: {problem}")]
     OnlineSwap { table: TableName, problem: dm_schema::online_ddl::SwapProblem },
+    #[error(transparent)]
+    Twins(#[from] dm_rules::Twins),
+    #[error("{table} is not replicated, and the target would take the definition of {twin} for it")]
+    LikeTwin { table: TableName, twin: TableName },
     #[error("table {table} shares its target {target} with other tables")]
     Merged { table: TableName, target: TableName },
     #[error(
@@ -448,6 +452,14 @@ impl Coded for Error {
                  the target by hand first. For a DROP DATABASE or a DROP of several tables, use \
                  `binlog replace` with one DROP TABLE for each table that has its target to itself",
             ),
+            Self::Twins(twins) => twins.code(),
+            Self::LikeTwin { .. } => Code::new(
+                64062,
+                SyncUnit,
+                Downstream,
+                Level::High,
+                "use `binlog replace` with the complete CREATE TABLE of the new table",
+            ),
             Self::Merged { .. } => Code::new(
                 60021,
                 SyncUnit,
@@ -502,6 +514,18 @@ impl Coded for Error {
     }
 }
 
+impl Error {
+    fn to_report(&self) -> Report {
+        match self {
+            Self::Translate(TranslationRefusal::Unsupported(unsupported)) => {
+                unsupported.to_report()
+            }
+            Self::Twins(twins) => twins.to_report(),
+            other => Report::of(other, Retry::Never),
+        }
+    }
+}
+
 impl RunError {
     /// Where the DDL begins that `binlog skip` and `binlog replace` can resolve.
     pub fn ddl_position(&self) -> Option<BinlogPosition> {
@@ -510,22 +534,19 @@ impl RunError {
 
     /// An error of the event at `span`.
     pub fn at(error: &Error, span: EventSpan) -> Self {
-        Self::of_report(Report::of(error, Retry::Never), span)
+        Self::of_report(error.to_report(), span)
     }
 
     /// An error of a DDL event, which `binlog skip` and `binlog replace` can resolve.
     pub(crate) fn at_ddl(error: &Error, span: EventSpan, sql: &str) -> Self {
-        let report = match error {
-            Error::Translate(TranslationRefusal::Unsupported(unsupported)) => {
-                unsupported.to_report()
-            }
-            other => Report::of(other, Retry::Never),
-        };
-
-        let mut stop = Self::of_ddl_report(report, span, sql);
+        let mut stop = Self::of_ddl_report(error.to_report(), span, sql);
         // A withheld table does not return to its statement, so there is nothing to skip.
         if matches!(error, Error::Withheld { .. }) {
             error.code().workaround.clone_into(&mut stop.report.workaround);
+        }
+        // Skipping the statement would not separate two tables.
+        if let Error::Twins(twins) = error {
+            stop.report.workaround = twins.fix();
         }
         stop
     }

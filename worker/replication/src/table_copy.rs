@@ -19,6 +19,7 @@ mod merged;
 mod refill;
 #[cfg(test)]
 mod tests;
+mod twins;
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -47,6 +48,7 @@ pub use self::{
     keys::give_up_binlog,
     merged::MergedTarget,
     refill::Absence,
+    twins::TargetClaim,
 };
 use crate::{
     config::Config,

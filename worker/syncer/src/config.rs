@@ -81,6 +81,7 @@ pub(super) fn engine(
         charsets: ownership.source.charsets.clone(),
         views,
         case_sensitive: ownership.source.facts.lower_case_table_names == 0,
+        target_names: dm_model::NameRule::of(&ownership.takeover.facts),
         block_allow: ownership.rules.block_allow.clone(),
         router: ownership.rules.router.clone(),
         event_filter: ownership.rules.event_filter.clone(),

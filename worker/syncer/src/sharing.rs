@@ -56,7 +56,8 @@ pub(super) async fn other_targets<'a>(
         }
     }
 
-    Ok(OtherTargets::new(others, &tables, is_copied))
+    let names = dm_model::NameRule::of(&dm_mysql::facts(conn).await?);
+    Ok(OtherTargets::new(others, &tables, is_copied, names))
 }
 
 /// Returns for each object whether another source shares it.

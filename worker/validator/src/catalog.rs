@@ -99,8 +99,8 @@ pub(crate) type Planned = std::result::Result<Arc<Comparison>, TableState>;
 
 impl Catalog {
     pub(crate) async fn list(subtask: &Subtask, servers: &mut Servers) -> Result<Self> {
-        let ignores_case = servers.target.facts().lower_case_table_names != 0;
-        let key = |target: &TableName| if ignores_case { fold(target) } else { target.clone() };
+        let names = dm_model::NameRule::of(servers.target.facts());
+        let key = |target: &TableName| names.fold_table(target);
         let target_of = |shard: &Shard| key(&shard.target);
 
         let membership = membership(subtask, &mut servers.target).await?;

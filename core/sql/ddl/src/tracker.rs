@@ -106,6 +106,11 @@ impl Tracker {
         self.schemas.get(&self.schema_key(schema))
     }
 
+    /// The databases for which [`schema_defaults`](Self::schema_defaults) has an entry.
+    pub fn schemas(&self) -> impl Iterator<Item = &str> {
+        self.schemas.keys().map(String::as_str)
+    }
+
     /// Applies one piece. Returns the tables whose entry changed (created, dropped, changed,
     /// stale), so that their table definitions can be stored. Empty when nothing changed, and for
     /// tables that are not known. Applying a piece twice makes tables stale, but never wrong.

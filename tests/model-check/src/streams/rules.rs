@@ -220,6 +220,7 @@ fn config() -> Config {
         charsets: Default::default(),
         views: Default::default(),
         case_sensitive: true,
+        target_names: Default::default(),
         block_allow: Default::default(),
         router: Default::default(),
         event_filter: Default::default(),

@@ -473,6 +473,11 @@ impl TableDefs {
         self.with_rows_left.iter()
     }
 
+    /// The databases that a DDL or a stored entry has shown to exist.
+    pub fn schemas(&self) -> impl Iterator<Item = &str> {
+        self.tracker.schemas().filter(|schema| !self.is_schema_dropped(schema))
+    }
+
     /// Whether the last DDL of the database was its DROP DATABASE.
     pub fn is_schema_dropped(&self, schema: &str) -> bool {
         self.gone.contains(&TableName::new(schema, ""))

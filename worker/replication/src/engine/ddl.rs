@@ -29,6 +29,7 @@ mod online_ddl;
 mod parse;
 mod plan;
 mod staged_parents;
+mod twins;
 mod withheld;
 
 use std::collections::VecDeque;
@@ -50,7 +51,7 @@ pub(super) use self::{
     parse::{DdlEvent, Text, is_followed},
 };
 use super::{
-    Command, Config, Counters, RunError,
+    Blocked, Command, Config, Counters, RunError,
     interrupt::Interrupt,
     read::Work,
     state::{Cursor, DetachedTables, ForeignKeys, Schemas, Sequencer, UnfinishedTables},
@@ -160,6 +161,7 @@ impl DdlPipeline<'_> {
         candidates.extend(self.candidate_filter().take_new_shard(&mut event)?);
         let event = &event;
 
+        self.refuse_twins(event)?;
         let mut plan = self.plan(event)?;
         plan.candidates.extend(candidates);
         if let Assignment::OtherStream(suspended) =
@@ -171,6 +173,22 @@ impl DdlPipeline<'_> {
         let leaving = self.assigner().leaving_tables(named, &plan)?;
 
         Ok(self.executor().execute(PlannedDdl { event, named, online, plan, leaving }, src_ts)?)
+    }
+
+    fn refuse_twins(&mut self, event: &DdlEvent<'_>) -> Result<(), Interrupt> {
+        for clash in twins::clashes(&self.existence_lookup(), event) {
+            if let Some(table) = clash.if_target_has {
+                if self.sequencer.pending.changes_any(&self.schemas.catalog.uses(&table)) {
+                    return Err(Blocked::Ddl(table).into());
+                }
+                if self.schemas.target_table_def(&table)?.is_none() {
+                    continue;
+                }
+            }
+            return Err(self.cursor.ddl_error(&clash.error, &event.shown()).into());
+        }
+
+        Ok(())
     }
 
     fn plan(&mut self, event: &DdlEvent<'_>) -> Result<DdlPlan, RunError> {

@@ -399,6 +399,7 @@ pub(crate) fn config(shape: Shape) -> Config {
         views: crate::engine::Views::default(),
         translator: translator(shape).into(),
         case_sensitive: true,
+        target_names: dm_model::NameRule::Exact,
         block_allow: BlockAllowList::default(),
         router: Router::default(),
         event_filter: EventFilter::default(),

@@ -16,7 +16,7 @@ use std::{
 };
 
 use dm_ddl::table::Table;
-use dm_model::{Flavor, TableName};
+use dm_model::{Flavor, NameRule, TableName};
 use dm_row::mapping::{Mapping, Spec};
 use dm_rules::{online_ddl::TableKind, reachability::Reachability};
 use dm_schema::{
@@ -75,7 +75,8 @@ pub struct Catalog {
     /// Map only key columns, for the replay of key changes before a table copy.
     needs_only_keys: bool,
     routes: BTreeMap<TableName, Route>,
-    /// The source tables in `routes`, by target.
+    target_names: NameRule,
+    /// The source tables in `routes`, by the folded name of their target.
     shards: BTreeMap<TableName, BTreeSet<TableName>>,
     targets: BTreeMap<TableName, Option<Arc<Table>>>,
     /// What may have to be discarded when a target table changes.
@@ -108,9 +109,13 @@ pub struct Compiled {
 }
 
 impl Catalog {
+    pub(crate) fn new(config: &Config) -> Self {
+        Self { target_names: config.target_names, ..Self::default() }
+    }
+
     /// For the stream that runs before a table's copy.
-    pub(crate) fn for_keys() -> Self {
-        Self { needs_only_keys: true, ..Self::default() }
+    pub(crate) fn for_keys(config: &Config) -> Self {
+        Self { needs_only_keys: true, ..Self::new(config) }
     }
 
     /// Routes a source table and caches the result. From then on the table counts as existing,
@@ -132,7 +137,8 @@ impl Catalog {
                 uses,
             };
 
-            self.shards.entry(routed.target.clone()).or_default().insert(source.clone());
+            let folded = self.target_names.fold_table(&routed.target);
+            self.shards.entry(folded).or_default().insert(source.clone());
             Route::To(Arc::new(routed))
         } else {
             Route::Ignored
@@ -163,11 +169,12 @@ impl Catalog {
     }
 
     pub(crate) fn schema_resource(&mut self, schema: &str) -> Resource {
-        self.resource((schema.to_owned(), None))
+        self.resource((self.target_names.fold(schema), None))
     }
 
     pub(crate) fn table_resource(&mut self, table: &TableName) -> Resource {
-        self.resource((table.schema.clone(), Some(table.table.clone())))
+        let TableName { schema, table } = self.target_names.fold_table(table);
+        self.resource((schema, Some(table)))
     }
 
     pub(crate) fn ddl_resource(&mut self, subject: &DdlSubject) -> Resource {
@@ -177,8 +184,9 @@ impl Catalog {
 
     /// The resources of a target table for which a route is known: its schema and the table itself.
     pub fn uses(&self, table: &TableName) -> Vec<Resource> {
+        let table = self.target_names.fold_table(table);
         let schema = self.resources.get(&(table.schema.clone(), None));
-        let own = self.resources.get(&(table.schema.clone(), Some(table.table.clone())));
+        let own = self.resources.get(&(table.schema, Some(table.table)));
         schema.into_iter().chain(own).copied().collect()
     }
 
@@ -275,10 +283,11 @@ impl Catalog {
     /// There is no such source table any more: it shares no target.
     pub fn source_gone(&mut self, table: &TableName) {
         let Some(Route::To(routed)) = self.routes.remove(table) else { return };
-        let Some(shards) = self.shards.get_mut(&routed.target) else { return };
+        let folded = self.target_names.fold_table(&routed.target);
+        let Some(shards) = self.shards.get_mut(&folded) else { return };
         shards.remove(table);
         if shards.is_empty() {
-            self.shards.remove(&routed.target);
+            self.shards.remove(&folded);
         }
     }
 
@@ -301,7 +310,27 @@ impl Catalog {
         &'a self,
         target: &'a TableName,
     ) -> impl Iterator<Item = &'a Routed> {
-        self.shards.get(target).into_iter().flatten().filter_map(|source| self.routed(source))
+        self.in_any_spelling(target).filter(move |routed| routed.target == *target)
+    }
+
+    /// The known source tables that go to the same target table, but by another spelling.
+    pub(crate) fn twins_of<'a>(
+        &'a self,
+        target: &'a TableName,
+    ) -> impl Iterator<Item = &'a Routed> {
+        self.in_any_spelling(target).filter(move |routed| routed.target != *target)
+    }
+
+    /// The known source tables that go to a target database, in any spelling of its name.
+    pub(crate) fn in_target_schema(&self, schema: &str) -> Vec<&Routed> {
+        let folded = self.target_names.fold(schema);
+        let sources = in_schema(&self.shards, &folded).flat_map(|(_, sources)| sources);
+        sources.filter_map(|source| self.routed(source)).collect()
+    }
+
+    fn in_any_spelling<'a>(&'a self, target: &TableName) -> impl Iterator<Item = &'a Routed> {
+        let sources = self.shards.get(&self.target_names.fold_table(target));
+        sources.into_iter().flatten().filter_map(|source| self.routed(source))
     }
 
     /// The table definition that was kept for rows with this table map.

@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_fence::Existence;
-use dm_model::{SourceId, TableName};
+use dm_model::{NameRule, SourceId, TableName};
 use dm_rules::{OtherSources, other_sources::SourceRules, reachability::Reachability};
 
 use crate::merges::Merges;
@@ -98,7 +98,8 @@ pub struct SourceTables {
 /// Where the tables of the other sources go.
 #[derive(Debug)]
 pub struct OtherTargets<'a> {
-    /// In lower case: the target may ignore case.
+    names: NameRule,
+    /// Folded by `names`.
     used: BTreeSet<TargetObject>,
     not_started: Vec<&'a SourceRules>,
     is_copied: bool,
@@ -106,11 +107,12 @@ pub struct OtherTargets<'a> {
 
 impl<'a> OtherTargets<'a> {
     /// `tables`: of the sources that have begun, by source id. `is_copied`: the task began with a
-    /// full copy.
+    /// full copy. `names` is the target's rule.
     pub fn new(
         others: &'a OtherSources,
         tables: &BTreeMap<String, SourceTables>,
         is_copied: bool,
+        names: NameRule,
     ) -> Self {
         let mut used = BTreeSet::new();
         let mut not_started = Vec::new();
@@ -145,13 +147,13 @@ impl<'a> OtherTargets<'a> {
                     Existence::Gone => false,
                 };
                 if is_used {
-                    used.insert(lower(&TargetObject::Schema(routed.table.schema.clone())));
-                    used.insert(lower(&TargetObject::Table(routed.table)));
+                    used.insert(fold(names, &TargetObject::Schema(routed.table.schema.clone())));
+                    used.insert(fold(names, &TargetObject::Table(routed.table)));
                 }
             }
         }
 
-        Self { used, not_started, is_copied }
+        Self { names, used, not_started, is_copied }
     }
 
     /// Whether another source has a table that is routed to `object`.
@@ -160,7 +162,7 @@ impl<'a> OtherTargets<'a> {
     ///
     /// The answer cannot be determined until the returned source has started.
     pub fn share(&self, object: &TargetObject) -> Result<bool, &'a SourceId> {
-        if self.used.contains(&lower(object)) {
+        if self.used.contains(&fold(self.names, object)) {
             return Ok(true);
         }
 
@@ -184,13 +186,10 @@ impl<'a> OtherTargets<'a> {
     }
 }
 
-fn lower(object: &TargetObject) -> TargetObject {
+fn fold(names: NameRule, object: &TargetObject) -> TargetObject {
     match object {
-        TargetObject::Schema(schema) => TargetObject::Schema(schema.to_lowercase()),
-        TargetObject::Table(name) => TargetObject::Table(TableName::new(
-            name.schema.to_lowercase(),
-            name.table.to_lowercase(),
-        )),
+        TargetObject::Schema(schema) => TargetObject::Schema(names.fold(schema)),
+        TargetObject::Table(name) => TargetObject::Table(names.fold_table(name)),
     }
 }
 
@@ -238,6 +237,7 @@ mod tests {
             &others,
             &[("two".to_owned(), SourceTables { stored, unseen })].into(),
             false,
+            NameRule::TiDb,
         );
 
         for (object, is_shared) in [
@@ -259,7 +259,8 @@ mod tests {
         }
 
         for is_copied in [false, true] {
-            let not_started = OtherTargets::new(&others, &BTreeMap::new(), is_copied);
+            let not_started =
+                OtherTargets::new(&others, &BTreeMap::new(), is_copied, NameRule::Exact);
             assert_eq!(not_started.share(&table("app", "t")), Err(&two));
             assert_eq!(not_started.share(&table("b", "t")), Ok(false));
             assert_eq!(

@@ -155,18 +155,18 @@ impl FirstEvents {
         in_target: &[TableName],
     ) -> Vec<StoredTableDef> {
         let spelling = Spelling::new(config);
-        let any_case = Spelling::with_case(false);
+        let names = config.target_names;
         now.iter().for_each(|table| self.note(spelling.of_table(table), Existence::Exists));
 
         let known = newest(spelling, stored.table_defs);
         let gone = stored.seem_gone(spelling);
         let in_target: BTreeSet<TableName> =
-            in_target.iter().map(|it| any_case.of_table(it)).collect();
+            in_target.iter().map(|it| names.fold_table(it)).collect();
         let is_needed = |(table, existence): &(TableName, Existence)| match existence {
             Existence::Exists => true,
             // Without a target table it has no rows to lose.
             Existence::MayExist => target_of(config, table)
-                .is_some_and(|target| in_target.contains(&any_case.of_table(&target))),
+                .is_some_and(|target| in_target.contains(&names.fold_table(&target))),
             Existence::Gone | Existence::RowsLeft => false,
         };
 

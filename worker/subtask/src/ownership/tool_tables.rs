@@ -80,11 +80,8 @@ async fn choose(target: &mut Conn, ownership: &mut Ownership) -> Result<(), Earl
             }
         }
 
-        // Such a server logs the name in lower case.
-        if source.facts.lower_case_table_names != 0 {
-            let logged = TableName::new(table.schema.to_lowercase(), table.table.to_lowercase());
-            config.real_tables.insert(logged);
-        }
+        // A server that ignores case logs the name in lower case.
+        config.real_tables.insert(dm_model::NameRule::of(&source.facts).fold_table(&table));
         config.real_tables.insert(table);
     }
 

@@ -52,10 +52,7 @@ pub async fn find(
     targets: &BTreeSet<TableName>,
     server: &ServerFacts,
 ) -> dm_mysql::Result<Option<Triggers>> {
-    let spelled = |table: &TableName| match server.lower_case_table_names {
-        0 => table.clone(),
-        _ => TableName::new(table.schema.to_lowercase(), table.table.to_lowercase()),
-    };
+    let spelled = |table: &TableName| dm_model::NameRule::of(server).fold_table(table);
 
     let targets: BTreeSet<TableName> = targets.iter().map(spelled).collect();
     let schemas = SelectedSchemas::from_iter(targets.iter().map(|table| &table.schema));

@@ -19,7 +19,8 @@ use dm_mysql::{schema, schema::TableEntry};
 use dm_replication::{
     name_case::Spelling,
     table_copy::{
-        Absence, CopyConditions, DueTable, EmptyTarget, Error, Method, TargetKind, parents,
+        Absence, CopyConditions, DueTable, EmptyTarget, Error, Method, TargetClaim, TargetKind,
+        parents,
     },
     table_stream::{AutoCopy, TableStream, TargetRows},
     tables::{catalog::is_replicated, sharing::TargetObject},
@@ -63,6 +64,7 @@ impl CopyJob {
         let mut plans = Vec::new();
 
         for mut due in self.order.tables.clone() {
+            let claim = self.order.claim(config, &due, &listed).map_err(|it| it.to_report())?;
             let target = due.target.table.clone();
             let now = from.read(&due.row.table).await?;
             let there = to.read(&target).await?;
@@ -113,6 +115,10 @@ impl CopyJob {
                 if Box::pin(checked).await? == Some(Absence::RenamedToExcluded) {
                     method = Method::Leave;
                 }
+            }
+
+            if claim == TargetClaim::Successor {
+                method = Method::Leave;
             }
 
             let mut stale_children = Vec::new();

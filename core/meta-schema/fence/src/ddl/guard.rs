@@ -6,6 +6,8 @@
 
 use std::collections::BTreeSet;
 
+use dm_model::NameRule;
+
 /// What a piece must respect in the target.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Guard {
@@ -26,8 +28,7 @@ pub struct SchemaContents {
     pub tables: Vec<String>,
     /// It has, or may have, views, sequences, routines or events.
     pub has_other_objects: bool,
-    /// The server ignores the case of table names.
-    pub ignores_case: bool,
+    pub names: NameRule,
 }
 
 /// The next statement for a DROP DATABASE.
@@ -44,8 +45,7 @@ pub enum DropStep<'a> {
 impl SchemaContents {
     /// `own` are the names of [`Guard::OwnTables`].
     pub fn drop_step(&self, own: &BTreeSet<String>) -> DropStep<'_> {
-        let fold =
-            |name: &String| if self.ignores_case { name.to_lowercase() } else { name.clone() };
+        let fold = |name: &String| self.names.fold(name);
         let own: BTreeSet<String> = own.iter().map(fold).collect();
         let is_own = |table: &&String| own.contains(&fold(table));
 
@@ -63,17 +63,17 @@ mod tests {
     #[test]
     fn a_database_is_dropped_only_if_all_in_it_is_the_tasks() {
         let own = ["a", "b"].map(String::from).into();
-        for (tables, has_other_objects, ignores_case, step) in [
-            ("", false, false, DropStep::Schema),
-            ("a b", false, false, DropStep::Schema),
-            ("A", false, true, DropStep::Schema),
-            ("A", false, false, DropStep::Keep),
-            ("reports b", false, false, DropStep::Table("b")),
-            ("a", true, false, DropStep::Table("a")),
-            ("", true, false, DropStep::Keep),
+        for (tables, has_other_objects, names, step) in [
+            ("", false, NameRule::Exact, DropStep::Schema),
+            ("a b", false, NameRule::Exact, DropStep::Schema),
+            ("A", false, NameRule::TiDb, DropStep::Schema),
+            ("A", false, NameRule::Exact, DropStep::Keep),
+            ("reports b", false, NameRule::Exact, DropStep::Table("b")),
+            ("a", true, NameRule::Exact, DropStep::Table("a")),
+            ("", true, NameRule::Exact, DropStep::Keep),
         ] {
             let tables = tables.split_whitespace().map(String::from).collect();
-            let contents = SchemaContents { tables, has_other_objects, ignores_case };
+            let contents = SchemaContents { tables, has_other_objects, names };
             assert_eq!(contents.drop_step(&own), step, "{contents:?}");
         }
     }

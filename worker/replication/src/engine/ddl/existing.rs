@@ -52,6 +52,8 @@ pub(super) struct Existing {
     merged: BTreeSet<TableName>,
     /// Detached source tables of which the target has never had a row.
     uncopied: BTreeSet<TableName>,
+    /// The DDL is about a database whose target may also be that of a twin.
+    has_twin_schema: bool,
 }
 
 impl Existing {
@@ -80,9 +82,11 @@ impl Existing {
     }
 
     /// Whether the target database `target` holds a merged table, or a table from a source database
-    /// other than `schema`.
+    /// other than `schema`, or is also the target of a twin of `schema`.
     pub(super) fn is_schema_shared(&self, schema: &str, target: &str) -> bool {
-        self.has_merged_in(target) || self.tables_routed_into(schema, target).next().is_some()
+        self.has_twin_schema
+            || self.has_merged_in(target)
+            || self.tables_routed_into(schema, target).next().is_some()
     }
 
     /// The lagging tables that a DDL on a source table of `target` must wait for. There are none if
@@ -165,7 +169,9 @@ impl ExistenceLookup<'_> {
                     .is_some_and(|name| self.schemas.table_defs.is_schema_dropped(name))
         };
         if pieces.iter().any(needs_all) {
-            return self.of_all_targets();
+            let mut schemas = pieces.iter().filter_map(Piece::database);
+            let has_twin_schema = schemas.any(|schema| self.may_have_twin(schema));
+            return Existing { has_twin_schema, ..self.of_all_targets() };
         }
 
         let targets: BTreeSet<TableName> = pieces
@@ -184,6 +190,48 @@ impl ExistenceLookup<'_> {
         }
         let known = targets.iter().flat_map(|target| self.schemas.catalog.shards_of(target));
         self.existing(known, |target| targets.contains(target))
+    }
+
+    /// The source tables that go to a twin of `target`.
+    pub(super) fn twins_of(&self, target: &TableName) -> Vec<(TableName, Presence)> {
+        let is_twin = |other: &TableName| {
+            other != target && self.config.target_names.same_table(other, target)
+        };
+        let existing = self.existing(self.schemas.catalog.twins_of(target), is_twin);
+
+        existing.all().map(|(table, _, presence)| (table.clone(), presence)).collect()
+    }
+
+    /// The known source tables that go to a twin of the target database of `schema`.
+    pub(super) fn tables_in_twin_of(&self, schema: &str) -> Vec<&Routed> {
+        let Ok(target) = self.config.router.route_schema(schema) else { return Vec::new() };
+        let mut tables = self.schemas.catalog.in_target_schema(&target);
+        tables.retain(|routed| routed.target.schema != target);
+        tables
+    }
+
+    /// Whether both are replicated databases whose targets are twins, as their own names are.
+    pub(super) fn are_twin_schemas(&self, one: &str, other: &str) -> bool {
+        let Config { target_names, router, block_allow, .. } = self.config;
+        if one == other || !target_names.same(one, other) || !block_allow.allows_schema(other) {
+            return false;
+        }
+
+        let targets = router.route_schema(one).ok().zip(router.route_schema(other).ok());
+        targets.is_some_and(|(one, other)| one != other && target_names.same(&one, &other))
+    }
+
+    /// Whether the database may have a twin at this position. An empty one may be known only from
+    /// the source's databases at the start of the run.
+    fn may_have_twin(&self, schema: &str) -> bool {
+        let table_defs = &self.schemas.table_defs;
+        let at_start = self.config.charsets.schemas.iter().map(|(name, _)| name.as_str());
+        let is_live_twin = |other: &str| {
+            self.are_twin_schemas(schema, other) && !table_defs.is_schema_dropped(other)
+        };
+
+        table_defs.schemas().chain(at_start).any(is_live_twin)
+            || !self.tables_in_twin_of(schema).is_empty()
     }
 
     /// Collects every source table.

@@ -60,9 +60,9 @@ impl Schemas {
             // A reader that prepares a table copy maps only key columns, because the copy
             // overwrites the others.
             catalog: if role.before_copy.is_some() {
-                Catalog::for_keys()
+                Catalog::for_keys(config)
             } else {
-                Catalog::default()
+                Catalog::new(config)
             },
             table_defs,
             sharing: Sharing::default(),
@@ -110,6 +110,12 @@ impl Schemas {
     pub(in crate::engine) fn may_exist(&self, table: &TableName) -> bool {
         self.table_defs.table(table).is_some()
             || self.table_defs.existence_without_def(table).is_some()
+    }
+
+    /// A source table with a known definition whose target is a twin of `target`.
+    pub(in crate::engine) fn defined_twin(&self, target: &TableName) -> Option<TableName> {
+        let mut twins = self.catalog.twins_of(target).map(|routed| &routed.source);
+        twins.find(|twin| self.table_defs.table(twin).is_some()).cloned()
     }
 
     /// Whether rows of this table would reveal a shard that was created with `sql_log_bin = 0`: the

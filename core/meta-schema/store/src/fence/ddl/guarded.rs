@@ -5,7 +5,7 @@
 
 use dm_fence::ddl::guard::{DropStep, Guard, SchemaContents};
 use dm_model::{
-    TableName,
+    NameRule, TableName,
     quoting::{literal, quote_identifier},
 };
 use dm_mysql::{Error, Result, ServerFacts, catalog::schema};
@@ -54,7 +54,9 @@ pub(super) async fn next(
         Guard::Defaults { alter } if schema::create_schema(conn, database).await?.is_some() => {
             Next::Last(with(alter.clone(), &[]))
         }
-        Guard::NoRows if has_foreign_rows(conn, target, &piece.target).await? => Next::Refusal,
+        Guard::NoRows if has_foreign_rows(conn, target, facts, &piece.target).await? => {
+            Next::Refusal
+        }
         Guard::Defaults { .. } | Guard::NoRows => Next::Last(piece.clone()),
     })
 }
@@ -83,7 +85,7 @@ async fn contents(conn: &mut Conn, facts: &ServerFacts, database: &str) -> Resul
     Ok(SchemaContents {
         tables: tables.into_iter().map(|(table, _)| table).collect(),
         has_other_objects: has_programs || !others.is_empty(),
-        ignores_case: facts.lower_case_table_names != 0,
+        names: NameRule::of(facts),
     })
 }
 
@@ -91,13 +93,13 @@ async fn contents(conn: &mut Conn, facts: &ServerFacts, database: &str) -> Resul
 async fn has_foreign_rows(
     conn: &mut Conn,
     target: &FenceTarget,
+    facts: &ServerFacts,
     table: &TableName,
 ) -> Result<bool> {
     if schema::is_view(conn, table).await? || schema::have_rows(conn, &[table]).await? != [true] {
         return Ok(false);
     }
 
-    let name = table.to_string().to_lowercase();
     let others = other_tasks(conn, &target.meta_schema, target.subtask.task.as_str()).await?;
-    Ok(!others.iter().any(|(other, _)| other.to_string().to_lowercase() == name))
+    Ok(!others.iter().any(|(other, _)| NameRule::of(facts).same_table(other, table)))
 }

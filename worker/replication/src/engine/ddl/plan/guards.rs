@@ -33,7 +33,9 @@ pub(super) fn apply(
     let Some(target) = planner.target_of(&table)? else { return Ok(()) };
 
     if piece.kind() == StatementKind::DropTable {
-        if may_find_no_table(planner, statement) && !is_own(planner, &table, &target) {
+        if belongs_to_twin(planner, &table, &target)
+            || (may_find_no_table(planner, statement) && !is_own(planner, &table, &target))
+        {
             parts.clear();
             if !planner.config.merges.is_copied {
                 plan.left_out.push(format!("DROP TABLE {table}: the task has not seen this table"));
@@ -58,6 +60,12 @@ fn may_find_no_table(planner: &DdlPlanner<'_>, statement: &Statement) -> bool {
         return if_exists || (statement.tables.len() > 1 && planner.config.merges.is_copied);
     }
     matches!(&statement.body, Body::CreateTable(create) if create.or_replace)
+}
+
+/// Whether the target table is that of another source table, whose name differs only by case.
+fn belongs_to_twin(planner: &DdlPlanner<'_>, table: &TableName, target: &TableName) -> bool {
+    let is_defined = |table| planner.table_defs.table(table).is_some();
+    !is_defined(table) && planner.catalog.twins_of(target).any(|twin| is_defined(&twin.source))
 }
 
 /// Whether the task replicated the table before the statement, or has left its rows in the target.

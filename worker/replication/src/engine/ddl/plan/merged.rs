@@ -235,7 +235,10 @@ impl DdlPlanner<'_> {
             });
         }
 
-        self.translated(piece, &mut plan.warnings)
+        match self.respelling(piece)? {
+            Some(part) => Ok(vec![part]),
+            None => self.translated(piece, &mut plan.warnings),
+        }
     }
 
     /// Adds the piece and the shard's resulting definition to `plan.shards`, for the lock to decide

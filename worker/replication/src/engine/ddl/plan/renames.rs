@@ -7,9 +7,9 @@
 
 use std::collections::BTreeMap;
 
-use dm_ddl::{Piece, renames_together};
+use dm_ddl::{Piece, StatementKind, renames_together};
 use dm_fence::DdlEffect;
-use dm_model::TableName;
+use dm_model::{NameRule, TableName};
 use dm_translate::{Product, RenamedTable, Step};
 
 use super::DdlPlanner;
@@ -21,12 +21,31 @@ impl DdlPlanner<'_> {
     /// Fails for a swap that the original DM may have executed before this task took over from it
     /// (`must_not_repeat`): a second run would swap the tables back.
     pub(super) fn with_renames_joined(&self, parts: Vec<Part>) -> Result<Vec<Part>, Error> {
-        let joined = together(parts.clone());
+        let names = self.config.target_names;
+        let joined = together(names, parts.clone());
         if joined.iter().any(|part| part.effect == DdlEffect::Identity) && self.must_not_repeat() {
             return Err(Error::SwapReplay);
         }
         let is_to_tidb = self.config.translator.servers.target.product == Product::TiDb;
-        Ok(if is_to_tidb && confuses_tidb(&parts) { parts } else { joined })
+        Ok(if is_to_tidb && confuses_tidb(names, &parts) { parts } else { joined })
+    }
+
+    /// What replaces a `RENAME TABLE t TO T` whose names are the same in the target, which would
+    /// reject it. Every server accepts the same rename in ALTER TABLE, and does nothing. It is
+    /// sent, so that the table's state follows the new name as after any other rename.
+    pub(super) fn respelling(&self, piece: &Piece) -> Result<Option<Part>, Error> {
+        if piece.kind() != StatementKind::RenameTable {
+            return Ok(None);
+        }
+
+        let part = self.routed(piece)?;
+        Ok(match part.targets.as_slice() {
+            [from, to] if self.config.target_names.same_table(from, to) => {
+                let sql = format!("ALTER TABLE {from} RENAME TO {to}");
+                Some(Part { sql, effect: DdlEffect::Repeatable, ..part })
+            }
+            _ => None,
+        })
     }
 
     /// The statements that rename generated foreign key names (`a_ibfk_1` to `b_ibfk_1`) as the
@@ -47,7 +66,9 @@ impl DdlPlanner<'_> {
         let mut tables = Vec::new();
         for (new, old) in old_names {
             let in_target = self.target_of(&old)?.zip(self.target_of(&new)?);
-            if let (Some(table_def), Some(in_target)) = (self.table_defs.table(&new), in_target) {
+            if let (Some(table_def), Some(in_target)) = (self.table_defs.table(&new), in_target)
+                && !self.is_respelled(&in_target.0, &in_target.1)
+            {
                 tables.push(RenamedTable {
                     in_source: [old, new],
                     in_target: in_target.into(),
@@ -61,11 +82,17 @@ impl DdlPlanner<'_> {
             |step: Step| Ok(Part { n_fallbacks: step.n_fallbacks, ..self.routed(&step.piece)? });
         self.config.translator.after_renames(first, &tables)?.into_iter().map(part).collect()
     }
+
+    /// Whether the target sees no difference between two different names. It ignores the case of
+    /// constraint names too.
+    fn is_respelled(&self, old: &TableName, new: &TableName) -> bool {
+        old != new && self.config.target_names.same_table(old, new)
+    }
 }
 
 /// Joins several renames into one RENAME TABLE, so that readers of the target see no table missing
 /// in between. Any other parts are returned unchanged.
-fn together(mut parts: Vec<Part>) -> Vec<Part> {
+fn together(names: NameRule, mut parts: Vec<Part>) -> Vec<Part> {
     let texts: Vec<&str> = parts.iter().map(|part| part.sql.as_str()).collect();
     let (Some(sql), false) = (renames_together(&texts), parts.len() < 2) else { return parts };
     let mut whole = parts.remove(0);
@@ -76,7 +103,7 @@ fn together(mut parts: Vec<Part>) -> Vec<Part> {
     }
 
     // In a cyclic rename, the first name exists both before and after.
-    if whole.targets.iter().skip(1).any(|table| *table == whole.targets[0]) {
+    if whole.targets.iter().skip(1).any(|table| names.same_table(table, &whole.targets[0])) {
         whole.effect = DdlEffect::Identity;
     }
 
@@ -89,9 +116,11 @@ fn together(mut parts: Vec<Part>) -> Vec<Part> {
 /// compute the same steps. The tests are
 /// `tests/cases/differential/regressions/parent_in_a_ring.sql` and
 /// `tables_without_a_key_take_rows_after_a_ring_over_schemas` in `tests/cases/tidb/corrections.rs`.
-fn confuses_tidb(parts: &[Part]) -> bool {
+fn confuses_tidb(names: NameRule, parts: &[Part]) -> bool {
     // The `targets` of a rename are its old name and its new name.
     parts.iter().enumerate().any(|(at, part)| {
-        parts[..at].iter().any(|earlier| earlier.targets.get(1) == part.targets.first())
+        let old_name = part.targets.first().map(|name| names.fold_table(name));
+        let new_name = |earlier: &Part| earlier.targets.get(1).map(|name| names.fold_table(name));
+        parts[..at].iter().any(|earlier| new_name(earlier) == old_name)
     })
 }

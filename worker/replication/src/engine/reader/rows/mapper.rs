@@ -68,6 +68,7 @@ impl RowMapper<'_> {
         routed: &Routed,
     ) -> Result<RowConversion, Interrupt> {
         if self.pending.is_postponed(self.cursor, routed) {
+            self.refuse_twin(routed)?;
             return Ok(RowConversion::Later(self.postponed_table_def(table, routed)?));
         }
         self.mapping(table, routed).map(RowConversion::Now)
@@ -86,6 +87,7 @@ impl RowMapper<'_> {
             return Ok(Arc::clone(&compiled.mapping));
         }
 
+        self.refuse_twin(routed)?;
         let target = self.schemas.target_table_def(&routed.target)?;
         let source = self.source_table_def(table, routed, target.as_deref())?;
 
@@ -99,6 +101,16 @@ impl RowMapper<'_> {
         let mapping =
             self.schemas.catalog.compile(self.config, routed, &source, &target, Arc::clone(table));
         mapping.map_err(|error| self.cursor.error(&error).into())
+    }
+
+    /// Keeps rows out of a twin's target table. They get here if their table's CREATE TABLE was
+    /// skipped, or is not in the binlog.
+    fn refuse_twin(&mut self, routed: &Routed) -> Result<(), Interrupt> {
+        self.schemas.take_stored_table_defs(self.cursor);
+        let Some(twin) = self.schemas.defined_twin(&routed.target) else { return Ok(()) };
+
+        let twins = dm_rules::Twins::Tables(routed.source.clone(), twin);
+        Err(self.cursor.error(&twins.into()).into())
     }
 
     /// The table definition with which these rows were logged: the tracked one, or else one derived
