@@ -15,3 +15,4 @@ mod reference_tables;
 mod refusals;
 mod shard_column;
 mod signals;
+mod twins;

@@ -64,6 +64,11 @@ impl Change {
         answers: &Answers,
     ) -> Result<Self, Report> {
         identity::assign_ids(migration, earlier, observed, answers)?;
+        for source in &mut migration.sources {
+            if let Some(rules) = earlier.source(&source.id).and_then(|known| known.rules.as_ref()) {
+                source.keep_case_of(&rules.patterns)?;
+            }
+        }
 
         let sources = migration.sources.iter().zip(observed);
         let selected: Vec<Vec<TableName>> =

@@ -113,7 +113,7 @@ pub const NEWER_STATE: Code = code(
 /// Patterns cannot express the tables that were selected in the wizard.
 pub const AMBIGUOUS_NAME: Code = code(
     61101,
-    "Select all or none of the names that differ only in case or punctuation, \
+    "Select all or none of the names that differ only in punctuation, \
      or write a task file.",
 );
 

@@ -150,6 +150,10 @@ impl Draft {
         }
 
         let mut migration = Migration::new(&self.request())?;
+        let names: Vec<TableName> = self.tables().map(|(name, _)| name).collect();
+        for source in &mut migration.sources {
+            source.separate_twins(&names)?;
+        }
         migration.choose_origins(&self.selected_by_source(), &[])?;
 
         // All sources have the same block and allow list.

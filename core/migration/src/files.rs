@@ -19,6 +19,9 @@ pub const META_SCHEMA: &str = "dm_meta";
 
 pub(crate) const HEADER: &str = "# Created by dmctl migrate for: ";
 
+const IGNORED_CHECKS: &str = "ignore-checking-items";
+const TOOL_TABLES_CHECK: &str = "online_ddl";
+
 /// Whether the files are for a cluster or for a reader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Passwords {
@@ -81,6 +84,17 @@ pub fn with_table_ids_of(stored: &str, migration: &Migration) -> Option<String> 
     let old = TaskConfig::parse(stored).ok()?.0.table_ids;
     let new = &migration.table_ids;
     (old != *new && !new.is_empty()).then(|| with_section(stored, "table-ids", &json!(new)))
+}
+
+/// A `stored` task file that accepts what `migration` accepts. `None` if it does already.
+pub fn with_acceptance_of(stored: &str, migration: &Migration) -> Option<String> {
+    let mut items = TaskConfig::parse(stored).ok()?.0.ignore_checking_items;
+    if !migration.accepts_tool_tables || items.iter().any(|item| item == TOOL_TABLES_CHECK) {
+        return None;
+    }
+
+    items.push(TOOL_TABLES_CHECK.to_owned());
+    Some(with_section(stored, IGNORED_CHECKS, &json!(items)))
 }
 
 /// A `stored` task file with these `reference-tables`. It is unchanged if it has them.
@@ -181,6 +195,11 @@ fn task(migration: &Migration, passwords: Passwords) -> String {
     if !migration.table_ids.is_empty() {
         text += "# How tables are created in TiDB. The first entry that matches applies.\n";
         text += &format!("table-ids: {}\n\n", json!(migration.table_ids));
+    }
+
+    if migration.accepts_tool_tables {
+        text += "# Tables with the names of an online schema change tool may be left out.\n";
+        text += &format!("{IGNORED_CHECKS}: [{TOOL_TABLES_CHECK}]\n\n");
     }
 
     let throttle = migration.throttle.to_yaml();

@@ -25,6 +25,7 @@ pub mod files;
 pub mod start;
 pub mod state_format;
 
+mod letter_case;
 mod migration;
 mod references;
 mod selection;

@@ -21,7 +21,8 @@ use dm_rules::{
 
 use crate::{
     code::{BAD_OPTION, BAD_URL, NO_TABLES, NOT_MERGED, refusal},
-    selection::{Merge, Selection, TableGlob, is_name, wildcard},
+    letter_case::{Patterns, Sensitive},
+    selection::{Exclusion, Merge, Selection, TableGlob, is_name, wildcard},
     url::DatabaseUrl,
 };
 
@@ -63,6 +64,8 @@ pub struct Migration {
     pub throttle: Throttle,
     /// The value of `--row-by-row`. Without one, an existing task keeps its setting.
     pub row_by_row: Option<bool>,
+    /// The copy may lack tables that have the names of an online schema change tool (63602).
+    pub accepts_tool_tables: bool,
     /// Empty before [`choose_origins`](Self::choose_origins). A later run can add entries.
     pub reference_tables: Vec<reference::Rule>,
     /// It is not part of `arguments`, so that a later run can change it.
@@ -82,6 +85,10 @@ pub struct Source {
     pub url: DatabaseUrl,
     pub enable_gtid: bool,
     pub(crate) read_replica: Option<ReadReplica>,
+    /// The rules as the user has typed them, all of which ignore case.
+    pub(crate) typed: Patterns,
+    /// The patterns of `typed` that distinguish case in `block_allow_list` and `routes`.
+    sensitive: Sensitive,
     pub(crate) block_allow_list: block_allow::Rule,
     pub(crate) routes: Vec<route::Rule>,
     allowed: BlockAllowList,
@@ -120,9 +127,10 @@ impl Migration {
             }
         }
 
+        let exclusions = request.exclude.iter().map(|text| Exclusion::parse(text));
         let selection = Selection {
             tables: globs(&request.tables)?,
-            exclude: globs(&request.exclude)?,
+            exclude: exclusions.collect::<Result<_, _>>()?,
             merges,
             references,
             not_references,
@@ -156,6 +164,7 @@ impl Migration {
             copy_only: request.copy_only,
             throttle: Throttle::default(),
             row_by_row: None,
+            accepts_tool_tables: false,
             reference_tables: Vec::new(),
             table_ids: TableIds::default(),
             departed_shards: departed_shards(request)?,
@@ -321,22 +330,56 @@ impl Source {
 
         // A source file with several addresses is invalid without `enable-gtid`.
         let enable_gtid = url.host.contains(',');
-        let block_allow_list = selection.block_allow_list(database);
-        let routes = selection.routes(database, target.database.as_deref());
-        let allowed = BlockAllowList::compile(&block_allow_list, CaseSensitivity::Insensitive)
-            .map_err(bad_rule)?;
-        let router = Router::compile(&routes, CaseSensitivity::Insensitive).map_err(bad_rule)?;
+        let typed = Patterns {
+            list: selection.block_allow_list(database),
+            routes: selection.routes(database, target.database.as_deref()),
+        };
 
-        Ok(Self {
+        let mut source = Self {
             id,
             url,
             enable_gtid,
             read_replica: None,
-            block_allow_list,
-            routes,
-            allowed,
-            router,
-        })
+            typed,
+            sensitive: Sensitive::new(),
+            block_allow_list: block_allow::Rule::default(),
+            routes: Vec::new(),
+            allowed: BlockAllowList::default(),
+            router: Router::default(),
+        };
+        source.compile(Sensitive::new())?;
+
+        Ok(source)
+    }
+
+    /// Makes the patterns distinguish case that would otherwise match twins, such as `t` and `T`.
+    /// `names` are the source's tables and views, and its databases with an empty table name.
+    ///
+    /// # Errors
+    /// [`BAD_OPTION`] if the rules become too large.
+    pub fn separate_twins(&mut self, names: &[TableName]) -> Result<(), Report> {
+        self.compile(Sensitive::new())?;
+        self.compile(self.typed.separating(&self.allowed, names))
+    }
+
+    /// Gives each pattern that the source's `former` rules have the meaning that it had there.
+    pub(crate) fn keep_case_of(&mut self, former: &Patterns) -> Result<(), Report> {
+        self.compile(self.typed.as_in(former, &self.sensitive))
+    }
+
+    /// The user's patterns that distinguish case.
+    pub fn sensitive_patterns(&self) -> impl Iterator<Item = &str> {
+        self.sensitive.iter().map(|(_, text)| text.as_str())
+    }
+
+    fn compile(&mut self, sensitive: Sensitive) -> Result<(), Report> {
+        let Patterns { list, routes } = self.typed.with(&sensitive);
+        self.allowed =
+            BlockAllowList::compile(&list, CaseSensitivity::Insensitive).map_err(bad_rule)?;
+        self.router = Router::compile(&routes, CaseSensitivity::Insensitive).map_err(bad_rule)?;
+        (self.block_allow_list, self.routes, self.sensitive) = (list, routes, sensitive);
+
+        Ok(())
     }
 
     pub(crate) fn target_of(&self, table: &TableName) -> Result<TableName, Report> {
@@ -350,7 +393,7 @@ impl Source {
 
     /// The names or wildcard patterns of the selected databases; at least one.
     pub fn database_patterns(&self) -> Vec<&str> {
-        match self.block_allow_list.do_dbs.as_slice() {
+        match self.typed.list.do_dbs.as_slice() {
             [] => vec!["*"],
             patterns => patterns.iter().map(String::as_str).collect(),
         }
@@ -361,6 +404,7 @@ impl Source {
         // The router takes names, not patterns. A pattern usually matches its own text, but not if
         // it has a set such as `[0-9]`. So a route with exactly this pattern is looked for first.
         let routed = |pattern: &str| match self
+            .typed
             .routes
             .iter()
             .find(|route| route.schema_pattern == pattern && route.table_pattern.is_empty())

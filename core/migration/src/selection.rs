@@ -6,7 +6,7 @@ use dm_model::{TableName, error::Report};
 use dm_rules::{
     CaseSensitivity,
     block_allow::{self, TablePattern},
-    pattern::Wildcard,
+    pattern::{Wildcard, case_sensitive, escape},
     route,
 };
 
@@ -23,6 +23,14 @@ pub(crate) struct TableGlob {
     table: Wildcard,
 }
 
+/// One entry of `--exclude`. A name in backticks, as errors print it, is exactly that name.
+#[derive(Debug, Clone)]
+pub(crate) enum Exclusion {
+    Tables(TablePattern),
+    /// From `` `App`.* ``. It also excludes the database's own statements.
+    Database(String),
+}
+
 /// One `--merge`: the pattern of the shards, and their target.
 #[derive(Debug, Clone)]
 pub(crate) struct Merge {
@@ -35,7 +43,7 @@ pub(crate) struct Merge {
 #[derive(Debug, Clone)]
 pub(crate) struct Selection {
     pub(crate) tables: Vec<TableGlob>,
-    pub(crate) exclude: Vec<TableGlob>,
+    pub(crate) exclude: Vec<Exclusion>,
     pub(crate) merges: Vec<Merge>,
     pub(crate) references: Vec<TableGlob>,
     /// The patterns of `--reference-tables` that begin with `!`.
@@ -59,6 +67,38 @@ impl TableGlob {
     pub(crate) fn matches(&self, name: &TableName) -> bool {
         self.database.matches(&name.schema) && self.table.matches(&name.table)
     }
+}
+
+impl Exclusion {
+    pub(crate) fn parse(text: &str) -> Result<Self, Report> {
+        let exact = |name: &str| case_sensitive(&escape(name));
+        let quoted = unquoted(text.trim()).and_then(|(database, rest)| {
+            let table = rest.strip_prefix('.')?;
+            if table == ANY {
+                return Some(Self::Database(exact(&database)));
+            }
+
+            let (table, _) = unquoted(table).filter(|(_, rest)| rest.is_empty())?;
+            Some(Self::Tables(TablePattern { db_name: exact(&database), tbl_name: exact(&table) }))
+        });
+
+        quoted.map_or_else(|| Ok(Self::Tables(TableGlob::parse(text)?.pattern)), Ok)
+    }
+}
+
+/// The name in backticks with which `text` begins, and the rest.
+fn unquoted(text: &str) -> Option<(String, &str)> {
+    let (first, mut rest) = text.strip_prefix('`')?.split_once('`')?;
+    let mut name = first.to_owned();
+
+    // A backtick within the name is doubled.
+    while let Some(more) = rest.strip_prefix('`') {
+        let (piece, after) = more.split_once('`')?;
+        name = format!("{name}`{piece}");
+        rest = after;
+    }
+
+    Some((name, rest))
 }
 
 impl Merge {
@@ -105,12 +145,15 @@ impl Selection {
         };
         do_dbs.dedup();
 
-        block_allow::Rule {
-            do_dbs,
-            do_tables,
-            except_tables: patterns(&self.exclude),
-            ..Default::default()
+        let mut list = block_allow::Rule { do_dbs, do_tables, ..Default::default() };
+        for exclusion in self.exclude.iter().cloned() {
+            match exclusion {
+                Exclusion::Tables(pattern) => list.except_tables.push(pattern),
+                Exclusion::Database(pattern) => list.except_dbs.push(pattern),
+            }
         }
+
+        list
     }
 
     /// `database` and `target` are the databases of the source's and the target's URL.

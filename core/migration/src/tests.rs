@@ -34,6 +34,31 @@ fn subtask(line: &str) -> SubtaskConfig {
 }
 
 #[test]
+fn patterns_ignore_case_unless_they_separate_twins() {
+    let names = [("a", "t"), ("a", "T"), ("a", "Log"), ("A", "u"), ("b", "t")]
+        .map(|(db, table)| TableName::new(db, table));
+
+    for (line, expected) in [
+        ("u@s u@d", "a.t a.T a.Log A.u b.t"),
+        ("u@s/a u@d", "a.t a.T a.Log"),
+        ("u@s/A u@d", "A.u"),
+        ("u@s/a u@d --exclude=T --exclude=LOG", "a.t"),
+        ("u@s/a u@d --tables=t* --tables=l*", "a.t a.Log"),
+        ("u@s/B u@d --exclude=T", ""),
+        ("u@s/b u@d --exclude=`b`.`T`", "b.t"),
+        ("u@s u@d --exclude=`A`.* --exclude=`a`.`t`", "a.T a.Log b.t"),
+        ("u@s u@d --merge=a.T=m.x", "a.T"),
+    ] {
+        let mut source = parse(line).unwrap().sources.remove(0);
+        source.separate_twins(&names).unwrap();
+
+        let selected = names.iter().filter(|name| source.selects(name));
+        let selected: Vec<_> = selected.map(|name| name.to_string().replace('`', "")).collect();
+        assert_eq!(selected.join(" "), expected, "{line}");
+    }
+}
+
+#[test]
 fn options_select_and_route_tables() {
     let tables = [("s1", "o1"), ("s1", "u"), ("s2", "o2"), ("x", "u")]
         .map(|(db, table)| TableName::new(db, table));

@@ -160,6 +160,23 @@ impl Server {
         Ok(entries.into_iter().filter(TableEntry::is_table).map(|it| it.name).collect())
     }
 
+    /// The names among which the server may have twins such as `t` and `T`: its tables and views,
+    /// and its databases with an empty table name. None if it ignores case.
+    ///
+    /// # Errors
+    /// [`UNREACHABLE`].
+    pub async fn case_sensitive_names(&mut self) -> Result<Vec<TableName>, Report> {
+        if dm_model::NameRule::of(self.facts()) != dm_model::NameRule::Exact {
+            return Ok(Vec::new());
+        }
+
+        let databases = self.column("SHOW DATABASES").await?.into_iter();
+        let entries = self.inspector.table_names().await.map_err(|error| self.failed(&error))?;
+        let tables = entries.into_iter().map(|entry| entry.name);
+
+        Ok(databases.map(|name| TableName::new(name, "")).chain(tables).collect())
+    }
+
     /// The tables that have a primary key, or a unique key of NOT NULL columns.
     ///
     /// # Errors

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use dm_config::task::throttle::{Replica, Throttle};
 
 use super::throttle::ThrottleFlags;
@@ -76,6 +76,9 @@ pub(crate) struct MigrateArgs {
     /// Exit after the copy instead of replicating
     #[arg(long)]
     pub(crate) copy_only: bool,
+    /// With --copy-only: succeed despite these findings, comma-separated
+    #[arg(long, value_name = "FINDINGS", value_delimiter = ',', requires = "copy_only")]
+    pub(crate) accept: Vec<CopyFinding>,
     /// Replicate each row change with its own statement, which is much slower; the task keeps this
     /// setting until a run with --row-by-row=false
     #[arg(long, value_name = "BOOL", conflicts_with = "copy_only")]
@@ -107,6 +110,16 @@ pub(crate) struct MigrateArgs {
     pub(crate) change: Box<ChangeFlags>,
     #[command(flatten)]
     pub(crate) limits: Box<MigrateLimits>,
+}
+
+/// What keeps a copy without a cutover from succeeding, although no row is known to differ.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum CopyFinding {
+    /// Tables with the names of an online schema change tool are left out
+    #[value(name = "63602")]
+    ToolTables,
+    /// Validation could not confirm a table, as when a virtual column has other values
+    Incomplete,
 }
 
 #[derive(Debug, Args)]

@@ -50,7 +50,7 @@ use self::{
 use super::{CommandOutput, connect};
 use crate::{
     app::Globals,
-    args::migrate::{ChangeFlags, MigrateArgs, MigrateLimits},
+    args::migrate::{ChangeFlags, CopyFinding, MigrateArgs, MigrateLimits},
     signals::Interrupts,
 };
 
@@ -83,6 +83,7 @@ async fn migrate(globals: &Globals, args: MigrateArgs) -> Result<String> {
     migration.set_read_replicas(&args.read_replica)?;
     migration.set_table_ids(&args.table_ids)?;
     migration.row_by_row = args.row_by_row;
+    migration.accepts_tool_tables = args.accept.contains(&CopyFinding::ToolTables);
     args.limits.apply(&mut migration.throttle).map_err(|error| Report::of(&error, Retry::Never))?;
 
     if let Some(directory) = &args.print_config {
@@ -124,6 +125,7 @@ async fn migrate(globals: &Globals, args: MigrateArgs) -> Result<String> {
     let mut migration_run = MigrationRun {
         migration,
         limits: args.limits,
+        accepted: args.accept,
         globals,
         local,
         screen: Screen::new(),
@@ -164,6 +166,7 @@ struct MigrationRun {
     /// The tables of each source, once the preflight checks have listed them.
     selected: Vec<Vec<TableName>>,
     limits: Box<MigrateLimits>,
+    accepted: Vec<CopyFinding>,
     globals: Globals,
     local: Option<LocalCluster>,
     screen: Screen,
@@ -288,6 +291,9 @@ impl MigrationRun {
         self.screen.clear();
         let mut servers = login::connect(&mut self.migration).await?;
         self.constraints = ProxyConstraints::of(&mut servers).await;
+        for (source, server) in self.migration.sources.iter_mut().zip(&mut servers.sources) {
+            source.separate_twins(&server.case_sensitive_names().await?)?;
+        }
 
         let continues = intent == Intent::TakeOver || (intent == Intent::Resume && task.is_some());
         let difference = if continues {

@@ -14,7 +14,7 @@ mod patterns;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_model::{TableName, quoting::quote_identifier};
+use dm_model::{NameRule, TableName, quoting::quote_identifier};
 use dm_rules::{
     CaseSensitivity,
     block_allow::{self, BlockAllowList, TablePattern},
@@ -128,13 +128,15 @@ pub fn unite(inverses: &[Inverse], target: &Catalog) -> Result<Inverse> {
     let has_database = |name: &str| lists.iter().any(|(list, _)| list.allows_schema(name));
     for database in &target.databases {
         if wide.allows_schema(database) && !has_database(database) {
-            union.list.except_dbs.push(escape(database));
+            let others = target.databases.iter().map(String::as_str);
+            union.list.except_dbs.push(Matcher(union.case).database_among(database, others));
         }
     }
 
     for table in &target.tables {
         if has_database(&table.schema) && !lists.iter().any(|(list, _)| list.allows_table(table)) {
-            union.list.except_tables.push(table_pattern(table));
+            let pattern = Matcher(union.case).table_among(table, target.tables.iter());
+            union.list.except_tables.push(pattern);
         }
     }
 
@@ -201,7 +203,7 @@ impl Mapping {
             }
         }
 
-        let stored = |name: String| if lowers_names { name.to_lowercase() } else { name };
+        let stored = |name: String| if lowers_names { NameRule::MySql.fold(&name) } else { name };
         let mut mapping = Self { databases: BTreeMap::new(), tables: BTreeMap::new() };
         for database in databases.into_iter().filter(|it| list.allows_schema(it)) {
             let to = stored(router.route_schema(&database)?);
@@ -397,12 +399,14 @@ impl Mapping {
     /// Excludes the target's foreign databases and tables from `coverage`, and returns their names.
     fn exclude_foreign(&self, coverage: &mut Coverage, target: &Catalog) -> Result<Vec<String>> {
         let (list, _) = coverage.compile()?;
+        let matcher = Matcher(coverage.case);
         let own_databases = self.target_databases();
         let own_tables = self.tables.values().collect::<BTreeSet<_>>();
         let mut names = Vec::new();
         for database in &target.databases {
             if list.allows_schema(database) && !own_databases.contains(database.as_str()) {
-                coverage.list.except_dbs.push(escape(database));
+                let pattern = matcher.database_among(database, own_databases.iter().copied());
+                coverage.list.except_dbs.push(pattern);
                 names.push(quote_identifier(database));
             }
         }
@@ -412,7 +416,8 @@ impl Mapping {
                 && own_databases.contains(table.schema.as_str())
                 && !own_tables.contains(table)
             {
-                coverage.list.except_tables.push(table_pattern(table));
+                let pattern = matcher.table_among(table, own_tables.iter().copied());
+                coverage.list.except_tables.push(pattern);
                 names.push(table.to_string());
             }
         }
@@ -455,12 +460,8 @@ fn routed_databases(task: &Coverage, rule: &route::Rule, source: &Catalog) -> Re
     let names =
         names.ok_or_else(|| NotInvertible::OpenRoute { pattern: rule.schema_pattern.clone() })?;
     let spelled = |name: String| {
-        source
-            .databases
-            .iter()
-            .find(|database| matcher.is_same(database, &name))
-            .cloned()
-            .unwrap_or(name)
+        let in_any_case = || source.databases.iter().find(|it| matcher.is_same(it, &name));
+        source.databases.get(&name).or_else(in_any_case).cloned().unwrap_or(name)
     };
 
     Ok(names

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use dm_tests::{
-    MariaDb, ServerKind, ServerOptions, Version,
+    MariaDb, Server, ServerKind, ServerOptions, Version,
     certificates::Authority,
     cluster::{Cluster, Options},
     contents, wait,
@@ -230,4 +230,25 @@ async fn the_cutover_needs_no_replication_privilege_in_the_target() -> Result<()
     ensure!(report.stdout.contains("REPLICATION CLIENT"), "{}", report.stdout);
 
     Ok(())
+}
+
+#[tokio::test]
+async fn a_copy_succeeds_only_with_its_findings_accepted() -> Result<()> {
+    let mut shop = Shop::start().await?;
+    let options = ServerOptions::default().with_server_id(2);
+    shop.target = Server::start(Version::MYSQL_8_4, options).await?;
+    let prices = |value| {
+        format!("CREATE TABLE shop.prices (id INT PRIMARY KEY, shown INT AS ({value}) VIRTUAL)")
+    };
+    let (own, other) = (prices("id + 1"), prices("id + 2"));
+    let rest = ["INSERT INTO shop.prices (id) VALUES (1)", "CREATE TABLE shop._users_old (n INT)"];
+    shop.source.execute(&[&own, rest[0], rest[1]]).await?;
+    shop.target.execute(&["CREATE DATABASE shop", &other]).await?;
+
+    let line = "SRC/shop DST --copy-only";
+    shop.refuses(line, "--accept 63602")?;
+    shop.refuses(&format!("{line} --accept 63602"), "--accept incomplete")?;
+    shop.migrate(&format!("{line} --accept 63602,incomplete"))?.exits(0, "Incomplete")?;
+
+    shop.same("users").await
 }

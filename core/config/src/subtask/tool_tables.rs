@@ -20,8 +20,8 @@ const LEFT_OUT: Code = Code::new(
     Scope::Upstream,
     Level::High,
     "If a schema change is running, resume the task when it has finished. Otherwise exclude these \
-     tables with `--exclude` or `block-allow-list`, or accept their absence with \
-     `ignore-checking-items: [online_ddl]`. A new task with `online-ddl: false` copies them.",
+     tables with `--exclude` or `block-allow-list`, or accept their absence with `--accept 63602` \
+     or `ignore-checking-items: [online_ddl]`. A new task with `online-ddl: false` copies them.",
 );
 
 /// The most tables that a message names.

@@ -192,7 +192,9 @@ impl Given<'_> {
     /// Whether the URL selects what the source has migrated. A server may have several sources.
     fn overlaps(&self, known: &Known) -> bool {
         known.rules.as_ref().is_none_or(|rules| {
-            rules.databases == self.source.block_allow_list.do_dbs
+            [&self.source.typed.list, &self.source.block_allow_list]
+                .iter()
+                .any(|list| list.do_dbs == rules.patterns.list.do_dbs)
                 || self.server.selected_by(self.source).any(|name| rules.allowed.allows_table(name))
         })
     }

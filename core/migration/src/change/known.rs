@@ -17,7 +17,7 @@ use dm_rules::{
     route::{self, Router},
 };
 
-use crate::{files::arguments_of, migration::Migration};
+use crate::{files::arguments_of, letter_case::Patterns, migration::Migration};
 
 /// What the target's meta schema has about one source ID.
 #[derive(Debug, Clone, Default)]
@@ -57,7 +57,7 @@ pub struct Known {
 
 #[derive(Debug, Clone)]
 pub(super) struct Rules {
-    pub(super) databases: Vec<String>,
+    pub(super) patterns: Patterns,
     pub(super) allowed: BlockAllowList,
     pub(super) router: Router,
 }
@@ -154,7 +154,7 @@ impl fmt::Display for Known {
 impl Rules {
     fn compile(list: &block_allow::Rule, routes: &[route::Rule]) -> Option<Self> {
         Some(Self {
-            databases: list.do_dbs.clone(),
+            patterns: Patterns { list: list.clone(), routes: routes.to_vec() },
             allowed: BlockAllowList::compile(list, CaseSensitivity::Insensitive).ok()?,
             router: Router::compile(routes, CaseSensitivity::Insensitive).ok()?,
         })

@@ -180,3 +180,25 @@ fn edits_of_the_task_file_stay_and_reach_a_new_source() {
         assert_eq!(instance.block_allow_list, source.block_allow_list);
     }
 }
+
+#[test]
+fn a_stored_pattern_keeps_its_meaning_when_twins_come_and_go() {
+    let twins = ["log", "Log"].map(|table| TableName::new("s1", table));
+
+    for (at_first, now, is_selected) in [(&twins[..1], &twins[..], false), (&twins, &[], true)] {
+        let with = |names| {
+            let (mut migration, _) = command("a --exclude=Log");
+            migration.sources[0].separate_twins(names).unwrap();
+            migration
+        };
+        let task = with(at_first).files(Passwords::Omit).task;
+
+        let mut migration = with(now);
+        let checkpoints = Stored::of("a").checkpoints;
+        let earlier = Earlier::new(&migration, Some(&task), |_| None, checkpoints);
+        let observed = [observe(&migration.sources[0])];
+        Change::of(&mut migration, &earlier, &observed, &Answers::default()).unwrap();
+
+        assert_eq!(migration.sources[0].selects(&twins[0]), is_selected);
+    }
+}

@@ -70,8 +70,13 @@ fn every_selection_is_migrated_exactly_or_refused() {
         assert!(names.iter().all(|it| migration.sources[0].selects(it) == draft.selects(it)));
     }
 
-    let mut same_names = draft("a/t a/T");
-    same_names.picked.remove(&TableName::new("a", "T"));
+    let mut twins = draft("a/t a/T");
+    twins.picked.remove(&TableName::new("a", "T"));
+    let source = twins.migration().unwrap().sources.remove(0);
+    assert_eq!(["t", "T"].map(|name| source.selects(&TableName::new("a", name))), [true, false]);
+
+    let mut same_names = draft("a/t.1 a/t,1");
+    same_names.picked.remove(&TableName::new("a", "t,1"));
     assert_eq!(same_names.migration().unwrap_err().code, AMBIGUOUS_NAME.number);
 
     same_names.picked.clear();

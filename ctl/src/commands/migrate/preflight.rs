@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use dm_migration::{Migration, start::Intent};
+use dm_migration::{Migration, Source, start::Intent};
 use dm_model::{TableName, error::Report, human};
 use dm_mysql::schema::TableEntry;
 use dm_preflight::{Passed, Servers};
@@ -31,6 +31,13 @@ pub(super) async fn run(
         "Target",
         &format!("{} at {}", printable(&servers.target.product()), migration.target.address()),
     );
+
+    let sensitive: BTreeSet<&str> =
+        migration.sources.iter().flat_map(Source::sensitive_patterns).collect();
+    if !sensitive.is_empty() {
+        let patterns = printable(&human::short_list(sensitive));
+        screen.print("Names", &format!("case matters in these patterns: {patterns}"));
+    }
 
     let chosen = migration.reference_tables.clone();
     migration.choose_origins(&selected, &chosen)?;

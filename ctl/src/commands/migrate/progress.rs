@@ -175,7 +175,8 @@ impl Progress {
             Phase::Replicating => replication_text(&syncs),
             Phase::Finished if self.is_copying => copied(elapsed),
             Phase::Finished => {
-                "all tables of the earlier run. For a new copy, drop them and add --start-over."
+                "all tables, continuing the earlier run. What that run had copied was not copied \
+                 again; for a new copy, drop the tables and add --start-over."
                     .to_owned()
             }
         };

@@ -14,6 +14,7 @@ use dm_proto::{
 use super::screen::labelled;
 use crate::{
     app::Globals,
+    args::migrate::CopyFinding,
     commands::ask_idempotent,
     out,
     view::{self, validation::summary},
@@ -61,8 +62,13 @@ impl Validated {
 /// cluster is about to stop.
 ///
 /// # Errors
-/// The target differs from the source, or the result cannot be read.
-pub(super) async fn of_copy(globals: &Globals, task: &str) -> Result<String> {
+/// The target differs from the source, a table is not confirmed and that is not `accepted`, or the
+/// result cannot be read.
+pub(super) async fn of_copy(
+    globals: &Globals,
+    task: &str,
+    accepted: &[CopyFinding],
+) -> Result<String> {
     let request = GetValidationStatusRequest { task_name: task.to_owned(), ..Default::default() };
     let status = ask_idempotent(globals, request, async |master, request| {
         master.get_validation_status(request).await
@@ -85,6 +91,12 @@ pub(super) async fn of_copy(globals: &Globals, task: &str) -> Result<String> {
     ensure!(
         report.verdict() != Some(ShownVerdict::Different),
         "the copy is complete, but differs from the source"
+    );
+    ensure!(
+        report.verdict() != Some(ShownVerdict::Incomplete)
+            || accepted.contains(&CopyFinding::Incomplete),
+        "the copy is complete, but validation cannot confirm the tables above\n\
+         To accept that, run the same command with --accept incomplete"
     );
 
     Ok(labelled("Incomplete", &text))

@@ -101,7 +101,7 @@ impl MigrationRun {
                     match update.phase {
                         Phase::Finished => {
                             self.screen.print(update.phase.label(), &update.text);
-                            return validated::of_copy(&self.globals, &name).await;
+                            return validated::of_copy(&self.globals, &name, &self.accepted).await;
                         }
                         Phase::Failed if self.migration.copy_only && self.local.is_some() => {
                             bail!(

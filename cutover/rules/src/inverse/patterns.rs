@@ -4,11 +4,15 @@ use dm_model::TableName;
 use dm_rules::{
     CaseSensitivity, Regexes,
     block_allow::TablePattern,
-    pattern::{Pattern, escape, literal},
+    pattern::{Pattern, case_sensitive, escape, literal},
 };
 
 pub(super) fn table_pattern(table: &TableName) -> TablePattern {
     TablePattern { db_name: escape(&table.schema), tbl_name: escape(&table.table) }
+}
+
+fn lowered(name: &str) -> impl Iterator<Item = char> {
+    name.chars().flat_map(char::to_lowercase)
 }
 
 /// Matches single patterns. An invalid one matches nothing.
@@ -17,13 +21,38 @@ pub(super) struct Matcher(pub(super) CaseSensitivity);
 
 impl Matcher {
     pub(super) fn is_same(self, one: &str, other: &str) -> bool {
-        one == other
-            || (self.0 == CaseSensitivity::Insensitive
-                && one.to_lowercase() == other.to_lowercase())
+        match self.0 {
+            CaseSensitivity::Sensitive => one == other,
+            CaseSensitivity::Insensitive => lowered(one).eq(lowered(other)),
+        }
     }
 
     pub(super) fn is_same_table(self, one: &TableName, other: &TableName) -> bool {
         self.is_same(&one.table, &other.table) && self.is_same(&one.schema, &other.schema)
+    }
+
+    /// The pattern for a database that matches none of `others`, even if they differ only by case.
+    pub(super) fn database_among<'a>(
+        self,
+        name: &str,
+        mut others: impl Iterator<Item = &'a str>,
+    ) -> String {
+        let has_twin = others.any(|other| other != name && self.is_same(other, name));
+        if has_twin { case_sensitive(&escape(name)) } else { escape(name) }
+    }
+
+    /// As [`database_among`](Self::database_among), for a table.
+    pub(super) fn table_among<'a>(
+        self,
+        table: &TableName,
+        mut others: impl Iterator<Item = &'a TableName>,
+    ) -> TablePattern {
+        let TablePattern { db_name, tbl_name } = table_pattern(table);
+        if others.any(|other| other != table && self.is_same_table(other, table)) {
+            TablePattern { db_name: case_sensitive(&db_name), tbl_name: case_sensitive(&tbl_name) }
+        } else {
+            TablePattern { db_name, tbl_name }
+        }
     }
 
     pub(super) fn matches(self, pattern: &str, name: &str) -> bool {

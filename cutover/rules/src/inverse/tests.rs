@@ -212,6 +212,16 @@ fn the_former_name_of_a_database_is_not_covered() {
 }
 
 #[test]
+fn a_foreign_name_is_excluded_without_its_twin() {
+    let target = listed("app.t app.T App.u");
+    let inverse = invert(&task("app", "", ""), &listed("app.t"), &target).unwrap();
+    let (list, _) = inverse.coverage.compile().unwrap();
+
+    let covered: Vec<_> = target.tables.iter().filter(|it| list.allows_table(it)).collect();
+    assert_eq!(covered, [&name("app.t")]);
+}
+
+#[test]
 fn names_get_their_spelling_back() {
     let target = Catalog { lowers_names: true, ..listed("shop.orders shop.t") };
     let task = Coverage { case: CaseSensitivity::Sensitive, ..task("Shop", "", "") };

@@ -9,8 +9,8 @@ use dm_config::task::throttle;
 use dm_migration::{
     Passwords, departed_shards,
     files::{
-        with_address_of, with_login_of, with_read_replica_of, with_reference_tables,
-        with_table_ids_of,
+        with_acceptance_of, with_address_of, with_login_of, with_read_replica_of,
+        with_reference_tables, with_table_ids_of,
     },
 };
 use dm_proto::pb::{
@@ -101,6 +101,7 @@ impl MigrationRun {
         let migration = &self.migration;
         let (mut task, _) = throttle::edit_file(former, |throttle| self.limits.apply(throttle))?;
         task = with_table_ids_of(&task, migration).unwrap_or(task);
+        task = with_acceptance_of(&task, migration).unwrap_or(task);
         task = departed_shards::updated_file(&task, migration).unwrap_or(task);
         task = migration.with_row_by_row(&task)?;
 
