@@ -68,6 +68,7 @@ impl MigrationRun {
         loop {
             self.local.as_mut().map(LocalCluster::check).transpose()?;
             let request = QueryStatusListRequest { name: name.clone(), sources: Vec::new() };
+            let request = dm_proto::cached_status::allow(tonic::Request::new(request));
             let status = timeout(STATUS_TIMEOUT, master.query_status(request)).await.map(rpc);
             let is_refused = matches!(&status, Ok(Ok(status)) if !status.result);
             // The status is refused if the task does not exist. `others` are then the cluster's

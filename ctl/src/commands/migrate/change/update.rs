@@ -203,7 +203,7 @@ impl MigrationRun {
         let name = self.migration.name.clone();
         let request = QueryStatusListRequest { name, sources: Vec::new() };
         ask_idempotent(&self.globals, request, async |master, request| {
-            master.query_status(request).await
+            master.query_status(dm_proto::cached_status::allow(tonic::Request::new(request))).await
         })
         .await
     }
