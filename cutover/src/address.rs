@@ -11,7 +11,12 @@ pub struct Address(String);
 
 impl Address {
     pub(crate) fn of(db: &DbConfig) -> Self {
-        Self(db.address().replace(char::is_control, " "))
+        Self::named(&db.address())
+    }
+
+    /// A server that DM does not connect to.
+    pub(crate) fn named(name: &str) -> Self {
+        Self(name.replace(char::is_control, " "))
     }
 
     /// A finding's command: the comment `-- on HOST:PORT`, and one statement a line. Empty without

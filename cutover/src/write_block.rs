@@ -79,7 +79,8 @@
 //! commit point. The [`Watch`] reads the binlog for a while longer and reports such a write, but
 //! cannot prevent it. It does not see a write that bypasses the binlog. `read_only` does not
 //! survive a restart of the server, so every block locks the application's accounts, and the
-//! checklist names one that only `read_only` stops.
+//! checklist names one that only `read_only` stops. The block is in force on one server only; the
+//! checklist names the other members of its group.
 //!
 //! The connections that a dm-proxy holds are not killed, because the proxy forwards nothing on
 //! them. They are spared by their connection IDs, so a client that bypasses the proxy with the same

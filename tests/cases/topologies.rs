@@ -1,6 +1,8 @@
-//! DM between real topologies: sources that are replicas, and targets with several tidb-servers.
+//! DM between real topologies: sources that are replicas or cluster nodes, and targets with several
+//! tidb-servers.
 
 mod classic;
+mod clusters;
 mod errant_gtids;
 mod hanging_server;
 mod job;

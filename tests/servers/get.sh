@@ -2,6 +2,7 @@
 # Gets a database server of a given version into CACHE/servers/VERSION and prints that folder:
 #
 #   get.sh mariadb-10.5 | mariadb-10.11 | mariadb-11.8 | mysql-5.7 | mysql-8.0 | mysql-8.4 | mysql-9.7
+#   get.sh mariadb-galera (mariadb-10.11 with Debian's Galera library)
 #   get.sh kubernetes     (helm, kubectl, etcd, the control plane and the kubelet, in root/bin)
 #   get.sh coredns        (the DNS server of Kubernetes, in root/bin)
 #   get.sh seaweedfs      (the S3 server, as root/bin/weed)
@@ -18,7 +19,8 @@ set -eu
 VERSION=${1:?which version?}
 CACHE=${DM_CACHE:-$HOME/.cache/dm}
 FOLDER=$CACHE/servers/$VERSION
-SCRIPTS=$(dirname "$(readlink -f "$0")")/../../.ci
+OWN=$(dirname "$(readlink -f "$0")")
+SCRIPTS=$OWN/../../.ci
 
 if [ "$VERSION" = mysql-9.7 ] && [ -n "${DM_STABLE_SERVERS:-}" ]; then
     echo "$VERSION comes from Debian's unstable suite: its tests belong in \`make test-all\` only" >&2
@@ -71,6 +73,16 @@ distribution_mariadb() {
     mariadb-install-db --no-defaults --datadir="$FOLDER/data" --skip-test-db --skip-name-resolve \
         --auth-root-authentication-method=normal --innodb-log-file-size=8M \
         >"$FOLDER/install.log" 2>&1 || { cat "$FOLDER/install.log" >&2; exit 1; }
+}
+
+# The server finds the script of its state transfer on the PATH.
+galera_mariadb() {
+    sh "$OWN/get.sh" mariadb-10.11 >/dev/null
+    "$SCRIPTS/unpack" --only "$FOLDER/root" galera-4 || cannot "Debian did not give galera-4"
+    cp -a "$CACHE/servers/mariadb-10.11/data" "$OWN/wsrep_sst_copy" "$FOLDER"
+    wrapper server "env PATH=\"\$HERE:\$PATH\" \"\$HERE/../mariadb-10.11/server\"" \
+        "--wsrep-provider=\"\$HERE/root/usr/lib/galera/libgalera_smm.so\" --wsrep-sst-method=copy"
+    wrapper binlog "\"\$HERE/../mariadb-10.11/binlog\""
 }
 
 # unpacked SUITE PACKAGE…: into root/, and sets RUN to what a command line through the right loader begins with.
@@ -153,6 +165,7 @@ initialised_mysql() {
 case $VERSION in
 mariadb-10.5) unpacked_mariadb bullseye mysql ;;
 mariadb-10.11) distribution_mariadb ;;
+mariadb-galera) galera_mariadb ;;
 mariadb-11.8) unpacked_mariadb trixie mariadb ;;
 mysql-5.7) conda_mysql mysql=5.7.20 ;;
 mysql-8.0) conda_mysql mysql-server=8.0.33 mysql-client=8.0.33 ;;

@@ -178,7 +178,7 @@ async fn run_units(
     // A task that only copies can use rounds too, but only if the source logs all changes (its
     // binlog has no *gap*), because the binlog is applied between rounds.
     copier.may_use_binlog = ownership.config.mode == TaskMode::Full
-        && matches!(Box::pin(gap_watch::current_gap(resolved)).await, Ok(None));
+        && Box::pin(gap_watch::logs_everything(resolved)).await;
 
     if ownership.config.mode.has_load() {
         copier.begin(&mut ownership, stop).await?;
@@ -190,6 +190,7 @@ async fn run_units(
     if ownership.config.mode.has_sync()
         || ownership.copy.as_ref().is_some_and(|copy| copy.is_running)
     {
+        let source = ownership.source.connector.clone();
         let ownership = Arc::clone(&ownership);
         let _sweeper = validation::spawn_sweeper(Arc::clone(&ownership));
         let mut validator = None;
@@ -201,7 +202,7 @@ async fn run_units(
             )
         };
 
-        let end = gap_watch::guard(resolved, begun, stop, replicate).await?;
+        let end = gap_watch::guard(resolved, &source, begun, stop, replicate).await?;
         if !matches!(end, UnitEnd::Finished) {
             return Ok(end);
         }

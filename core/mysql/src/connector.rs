@@ -31,6 +31,7 @@ use std::{
 };
 
 use dm_config::db::{DbConfig, TlsConfig};
+use dm_model::{error::Retry, server::galera::Node};
 use mysql_async::{
     ClientIdentity, Conn, DriverError, Opts, OptsBuilder, SslOpts, prelude::Queryable,
 };
@@ -39,7 +40,7 @@ use tokio::task::AbortHandle;
 
 use self::session_setup::{ForeignKeyChecks, Purpose};
 use crate::{
-    Error, Product, Result, error_number,
+    Error, Product, Result, ServerFacts, error_number, facts,
     query::{pipeline, typed},
     tls,
     wire::{self, handshake},
@@ -60,6 +61,8 @@ struct Inner {
     purpose: Purpose,
     foreign_keys: ForeignKeyChecks,
     connect_timeout: Duration,
+    /// See [`Connector::after_reading`].
+    node: Option<Node>,
 }
 
 /// How the library reaches the server.
@@ -95,6 +98,7 @@ impl Connector {
                 purpose,
                 foreign_keys: ForeignKeyChecks::Unchecked,
                 connect_timeout: Self::CONNECT_TIMEOUT,
+                node: None,
             }),
         }
     }
@@ -119,6 +123,26 @@ impl Connector {
         let opts =
             OptsBuilder::from_opts(self.inner.opts.clone()).max_allowed_packet(Some(n_bytes));
         self.changed(|inner| inner.opts = opts.into())
+    }
+
+    /// For a caller that has GTIDs of the Galera node `node`. Each connection then fails if it
+    /// leads to a server on which they do not hold.
+    pub fn after_reading(&self, node: Node) -> Self {
+        self.changed(|inner| inner.node = Some(node))
+    }
+
+    /// The node of [`Self::after_reading`], if its GTIDs hold on no other server.
+    pub fn only_node(&self) -> Option<&Node> {
+        self.inner.node.as_ref().filter(|node| node.has_own_gtids)
+    }
+
+    /// The check of [`Self::after_reading`], for a connection that was opened in another way.
+    ///
+    /// # Errors
+    /// 63740.
+    pub fn admit(&self, found: &ServerFacts) -> Result<()> {
+        let Some(node) = &self.inner.node else { return Ok(()) };
+        node.admit(&found.node()).map_err(|other| Error::caller(Retry::Never, other))
     }
 
     /// See [`DbConfig::without_function_check`].
@@ -216,6 +240,10 @@ impl Connector {
             Box::pin(invoker_functions::check(&mut conn, &self.inner.config)).await?;
         }
 
+        if self.inner.node.is_some() {
+            self.admit(&Box::pin(facts(&mut conn)).await?)?;
+        }
+
         Ok(Session { conn, is_tidb: product == Product::TiDb, proxy })
     }
 
@@ -274,6 +302,7 @@ impl Connector {
             purpose: inner.purpose,
             foreign_keys: inner.foreign_keys,
             connect_timeout: inner.connect_timeout,
+            node: inner.node.clone(),
         };
         change(&mut changed);
         Self { inner: Arc::new(changed) }

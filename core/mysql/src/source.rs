@@ -4,9 +4,11 @@
 pub mod binlog_gap;
 pub mod blockers;
 pub mod consequences;
+pub mod event_pages;
 pub mod gtid_check;
 pub mod load;
 pub mod replica;
 pub mod retention;
 pub mod time_zone;
+pub mod unlogged;
 pub mod xa;

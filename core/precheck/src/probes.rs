@@ -8,6 +8,7 @@
 //! `has_sync` that it replicates the binlog.
 
 mod addresses;
+mod binlog;
 mod database_defaults;
 mod encrypted_tables;
 mod foreign_keys;
@@ -24,9 +25,7 @@ use dm_config::{
 };
 use dm_ddl::table::{Column, Table};
 use dm_model::{BinlogPosition, GtidSet, TableName, error::Report};
-use dm_mysql::{
-    Connector, Purpose, binlog_gap::BinlogSettings, inspector::Inspector, probe, schema,
-};
+use dm_mysql::{Connector, Purpose, inspector::Inspector, probe, schema};
 use futures::{FutureExt, future::BoxFuture};
 use tokio::time::timeout;
 
@@ -171,22 +170,7 @@ fn of_source<'a>(
 ) -> impl Iterator<Item = Probe<'a>> {
     let mut probes = Vec::new();
     if subtask.mode.has_sync() {
-        let desc = "check whether the source logs the replicated schemas";
-        probes.push((
-            "binlog_db",
-            "binlog_do_db/binlog_ignore_db check",
-            desc,
-            binlog_db(subtask, source).boxed(),
-        ));
-
-        let desc =
-            "check whether the source logs the changes that it replicates from other servers";
-        probes.push((
-            "log_replica_updates",
-            "replica updates check",
-            desc,
-            replica_updates(subtask, source).boxed(),
-        ));
+        probes.extend(binlog::probes(subtask, source));
     }
 
     if subtask.read_replica.is_some() && (subtask.mode.has_dump() || subtask.scans_replica) {
@@ -252,30 +236,6 @@ fn of_source<'a>(
 
     probes.extend(addresses::probe(&subtask.from));
     probes.into_iter()
-}
-
-async fn binlog_db(subtask: &SubtaskConfig, source: &GatheredSource) -> Findings {
-    let mut conn = Connector::new(&subtask.from, Purpose::Check).connect().await?;
-    let settings = BinlogSettings::read(&mut conn, &source.facts).await?;
-    let _closed = conn.disconnect().await;
-    let databases: BTreeSet<&str> =
-        source.tables.iter().map(|table| table.name.schema.as_str()).collect();
-    let gaps = databases.into_iter().filter_map(|database| settings.database_gap(database));
-
-    Ok(gaps
-        .map(|gap| Finding::fail(gap.to_string()))
-        .chain(settings.ddl_warning().map(Finding::warn))
-        .collect())
-}
-
-async fn replica_updates(subtask: &SubtaskConfig, source: &GatheredSource) -> Findings {
-    let mut conn = Connector::new(&subtask.from, Purpose::Check).connect().await?;
-    let gap = BinlogSettings::read(&mut conn, &source.facts)
-        .await?
-        .replica_gap(&mut conn, &source.facts)
-        .await?;
-    let _closed = conn.disconnect().await;
-    Ok(gap.map(|gap| Finding::fail(gap.to_string())).into_iter().collect())
 }
 
 /// The target tables that have a generated invisible primary key, as their source table has.

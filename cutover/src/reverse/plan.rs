@@ -142,6 +142,9 @@ async fn plan_task(
         warnings.extend(privileges.for_rollback.map(|it| finding(Severity::Warning, it)));
 
         if obstacles.is_empty() {
+            obstacles = readiness::of_filter(&mut target, inventory).await?;
+        }
+        if obstacles.is_empty() {
             obstacles = match Candidate::parse(&task.task_file, &task.source_file, key) {
                 Ok(candidate) => Box::pin(candidate.precheck_with_tables()).await?,
                 Err(problem) => vec![(problem, String::new())],
@@ -191,6 +194,9 @@ pub async fn check_late_start(
         if !readiness::has_binlog(&mut target, start).await? {
             return Err(ReverseProblem::Purged { start: start.position.to_string() }.into());
         }
+        obstacles = readiness::of_filter(&mut target, &inventory).await?;
+    }
+    if obstacles.is_empty() {
         obstacles = Box::pin(candidate.precheck()).await?;
     }
 

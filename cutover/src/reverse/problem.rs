@@ -6,6 +6,7 @@ use dm_model::{
     error::{Class, Code, Coded, Level, Scope},
     server::check::Violation,
 };
+use dm_mysql::source::unlogged::Unlogged;
 
 /// A problem, and the commands that fix it.
 pub(crate) type Obstacle = (ReverseProblem, String);
@@ -36,6 +37,8 @@ pub(crate) enum ReverseProblem {
     NoTransactions { tables: String },
     #[error("the reverse task cannot replicate from the target, where {violation}")]
     TargetSetting { violation: Violation, advice: String },
+    #[error("the reverse task cannot replicate from the target, where {problem}")]
+    Unlogged { problem: Unlogged },
     #[error(
         "DM's user in {server} lacks privileges for the reverse task{}",
         restricted(*.provider)
@@ -83,6 +86,7 @@ impl ReverseProblem {
             | Self::FilteredRows { .. }
             | Self::NoTransactions { .. } => true,
             Self::TargetSetting { .. }
+            | Self::Unlogged { .. }
             | Self::Unprivileged { .. }
             | Self::Irreversible { .. }
             | Self::Replica
@@ -125,6 +129,7 @@ impl Coded for ReverseProblem {
                  apply them yourself, from the binlog position in the cutover's report.",
             ),
             Self::TargetSetting { violation, .. } => return violation.code(),
+            Self::Unlogged { problem } => return problem.code(),
             Self::Unprivileged { .. } => {
                 (61575, "Grant them there as an administrator, or add `--no-reverse`.")
             }

@@ -16,7 +16,7 @@ use dm_model::{
     privilege::{Databases, Duty},
     server::check::{self, Fix, Violation},
 };
-use dm_mysql::{ServerFacts, inspector::Inspector};
+use dm_mysql::{ServerFacts, inspector::Inspector, source::unlogged};
 use dm_precheck::{
     CheckState, Checkpoints, DumpReader, Finding, FindingCode, FindingLimits, progress::Prechecks,
 };
@@ -39,6 +39,19 @@ pub(crate) async fn of_servers(
     let is_replica = source.replica_channels().await?.is_some_and(|channels| !channels.is_empty());
     obstacles.extend(is_replica.then(|| (ReverseProblem::Replica, String::new())));
     Ok(obstacles)
+}
+
+/// The migrated databases that the target may not log. DM's user needs the privileges of the
+/// reverse task for this.
+pub(crate) async fn of_filter(
+    target: &mut Inspector,
+    inventory: &Inventory,
+) -> Result<Vec<Obstacle>> {
+    let databases = inventory.tables.keys().map(|table| table.schema.as_str()).collect();
+    let problems = Box::pin(unlogged::find(target, &databases)).await?;
+    let obstacle = |problem| (ReverseProblem::Unlogged { problem }, String::new());
+
+    Ok(problems.into_iter().map(obstacle).collect())
 }
 
 /// The source tables to which a worker would refuse to write, with the statements that convert

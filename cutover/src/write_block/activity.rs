@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use dm_cutover_rules::writers::{ServerSession, Transaction};
-use dm_mysql::{inspector::Inspector, replica_status};
+use dm_mysql::inspector::Inspector;
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -207,24 +207,15 @@ pub(crate) async fn await_idle_scheduler(server: &mut Inspector) -> dm_mysql::Re
 /// Whether the server applies transactions that clients commit on another server, which a write
 /// block on this one cannot stop.
 ///
-/// That is true of a replica, a Galera node, and a member of Group Replication other than the
-/// single primary. The replica status counts as empty if DM's user may not read it;
-/// `Inspector::replica_lag` reports that.
+/// That is true of a replica and of a Galera node. Group Replication is checked separately. The
+/// replica status counts as empty if DM's user may not read it; `Inspector::replica_lag` reports
+/// that.
 pub(crate) async fn has_other_primary(server: &mut Inspector) -> dm_mysql::Result<bool> {
     if server.facts().is_tidb {
         return Ok(false);
     }
 
-    let sql = replica_status::statement(server.facts());
-    // The columns are read by position, so all of them are searched for the channel's name.
-    let channels: Vec<[String; 64]> = rows_if_allowed(server, sql).await?.unwrap_or_default();
-    let is_of_group = |channel: &[String; 64]| {
-        channel.iter().any(|field| field.starts_with("group_replication_"))
-    };
-    let is_only_primary = !channels.is_empty()
-        && channels.iter().all(is_of_group)
-        && !server.facts().read_only
-        && server.is_on("group_replication_single_primary_mode").await?;
+    let channels = server.replica_channels().await?.unwrap_or_default();
 
-    Ok((!channels.is_empty() && !is_only_primary) || server.is_on("wsrep_on").await?)
+    Ok(!channels.is_empty() || server.is_on("wsrep_on").await?)
 }

@@ -3,6 +3,8 @@
 
 mod administrators;
 mod events;
+mod logging;
+mod members;
 mod option;
 
 use std::collections::BTreeSet;
@@ -17,7 +19,9 @@ use dm_model::{human::short_list, server::check::Requirement};
 use dm_mysql::{inspector::Inspector, replica_status::ReplicaLag};
 use tokio::time::sleep;
 
-use self::{administrators::UnlockedAdministrators, events::Events, option::BlockOption};
+use self::{
+    administrators::UnlockedAdministrators, events::Events, members::Group, option::BlockOption,
+};
 use crate::{
     Inventory, Migration, Result, Source,
     write_block::{
@@ -101,6 +105,10 @@ pub async fn assess(
     for ((source, server), server_info) in
         migration.sources.iter().zip(&mut servers).zip(&server_infos)
     {
+        let own = tables.iter().filter(|(idx, _)| *idx == blocks.len());
+        let databases = own.map(|(_, table)| table.schema.as_str()).collect();
+        findings.extend(Box::pin(logging::findings(migration, source, server, &databases)).await?);
+
         // If several sources are the same server, the block of the first has all restrictions, and
         // the others get an empty one.
         if let Some(first) = server_info.source_idxs.first().and_then(|idx| blocks.get(*idx)) {
@@ -124,7 +132,9 @@ pub async fn assess(
         };
 
         let events = Events::plan(migration, source, server, server_info, &user).await?;
-        let has_other_primary = activity::has_other_primary(server).await?;
+        let group = Group::read(server).await?;
+        let has_other_primary = group.as_ref().is_some_and(Group::has_other_primary)
+            || activity::has_other_primary(server).await?;
         let context = ServerContext {
             migration,
             source,
@@ -145,31 +155,16 @@ pub async fn assess(
         to_kill.extend(sessions.iter().filter(|it| option.ends(&context, it)).map(|it| it.id));
         administrators
             .extend(Box::pin(UnlockedAdministrators::find(&context, &option, server)).await?);
+        let open_members = members::findings(source, server, group.as_ref(), &option);
+        findings.extend(Box::pin(open_members).await?);
         findings.extend(option.findings.into_iter().chain(context.events.findings));
         findings.extend(lasting_problems(migration, source, server).await?);
-        if server.facts().is_tidb
-            && let Some(reason) = summary::obstacle(server).await?
-        {
-            let unseen = BlockProblem::Unseen { side: source.side(), reason: reason.to_owned() };
-            findings.push(unseen.to_finding(Severity::NotChecked));
-        }
 
         blocks.push(option.block);
     }
 
     findings.extend(UnlockedAdministrators::findings(administrators, migration, &server_infos));
-    let is_unknown = |name: &&String| {
-        server_infos
-            .iter()
-            .all(|server_info| server_info.logins.is_some() && !has_account(server_info, name))
-    };
-    if migration.options.block != Some(BlockKind::External) {
-        let names = short_list(migration.options.accounts.iter().filter(is_unknown));
-        findings.extend(
-            (!names.is_empty())
-                .then(|| BlockProblem::UnknownAccounts { names }.to_finding(Severity::Fatal)),
-        );
-    }
+    findings.extend(unknown_accounts(migration, &server_infos));
 
     Ok(Assessment {
         item: Item::new(Topic::Writers, summaries.join(" "), findings),
@@ -224,6 +219,19 @@ pub async fn assess_target(
     Ok((inherited, finding.into_iter().collect::<Vec<_>>()))
 }
 
+/// The finding about the names in `--accounts` that no source has.
+fn unknown_accounts(migration: &Migration, server_infos: &[ServerInfo]) -> Option<Finding> {
+    let is_unknown = |name: &&String| {
+        server_infos
+            .iter()
+            .all(|server_info| server_info.logins.is_some() && !has_account(server_info, name))
+    };
+    let names = short_list(migration.options.accounts.iter().filter(is_unknown));
+
+    (migration.options.block != Some(BlockKind::External) && !names.is_empty())
+        .then(|| BlockProblem::UnknownAccounts { names }.to_finding(Severity::Fatal))
+}
+
 fn has_account(server_info: &ServerInfo, name: &str) -> bool {
     server_info.logins().iter().any(|it| it.class != Class::System && it.has_name(name))
 }
@@ -265,7 +273,7 @@ async fn sessions(
     Ok(sessions)
 }
 
-/// What would fail the block of any kind, and does not pass by itself.
+/// What would fail or blind the block of any kind, and does not pass by itself.
 async fn lasting_problems(
     migration: &Migration,
     source: &Source,
@@ -290,5 +298,13 @@ async fn lasting_problems(
         .collect();
     problems.extend(activity::await_end(migration, source, server, prepared).await?);
 
-    Ok(problems.iter().map(|it| it.to_finding(Severity::Fatal)).collect())
+    let mut findings: Vec<_> = problems.iter().map(|it| it.to_finding(Severity::Fatal)).collect();
+    if server.facts().is_tidb
+        && let Some(reason) = summary::obstacle(server).await?
+    {
+        let unseen = BlockProblem::Unseen { side: side(), reason: reason.to_owned() };
+        findings.push(unseen.to_finding(Severity::NotChecked));
+    }
+
+    Ok(findings)
 }

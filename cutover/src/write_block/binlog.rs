@@ -2,19 +2,13 @@
 //! ended, so no logged write is missed. A scan that fails or is dropped can be repeated.
 
 use dm_cutover_rules::writes::Scan;
-use dm_model::{BinlogPosition, Location, quoting::literal, server::check::Violation};
-use dm_mysql::inspector::Inspector;
+use dm_model::{BinlogPosition, Location, server::check::Violation};
+use dm_mysql::{inspector::Inspector, source::event_pages::EventPages};
 
 use crate::{
     Result, Source,
     write_block::{problem::BlockProblem, query::rows},
 };
-
-/// Events in one SHOW BINLOG EVENTS. Some servers let no transaction commit while it runs.
-const PAGE_EVENTS: usize = 500;
-
-/// File, offset, type, server id, end and description.
-type EventLine = (String, u64, String, u64, u64, Option<Vec<u8>>);
 
 /// How far the binlog has been read.
 #[derive(Clone)]
@@ -99,63 +93,30 @@ impl Cursor {
         &mut self,
         source: &Source,
         server: &mut Inspector,
-        mut at: BinlogPosition,
+        at: BinlogPosition,
         end: &BinlogPosition,
     ) -> dm_mysql::Result<Option<Write>> {
         let flavor = server.facts().flavor;
-        let mut start = at.offset;
-        let mut n_events = PAGE_EVENTS;
+        let mut pages = EventPages::new(at.clone(), end);
+        let mut start = at;
         let mut write = None;
 
-        while at.is_before(end) {
-            let sql = format!(
-                "SHOW BINLOG EVENTS IN {} FROM {} LIMIT {n_events}",
-                literal(&at.file),
-                at.offset
-            );
-            let mut page: Vec<EventLine> = server.query(&sql).await?;
-            page.retain(|(_, offset, ..)| at.file != end.file || *offset < end.offset);
-
-            for (_, offset, event_type, _, _, info) in &page {
+        while let Some(page) = pages.next(server).await? {
+            for event in page {
                 // A GTID event, including an anonymous one, begins a transaction.
-                if event_type.ends_with("Gtid") {
-                    start = *offset;
+                if event.kind.ends_with("Gtid") {
+                    start.offset = event.offset;
                 }
 
-                let info = String::from_utf8_lossy(info.as_deref().unwrap_or_default());
-                if let Some(what) = self.scan.next(event_type, &info, flavor, source) {
-                    write =
-                        Some(Write { what, position: BinlogPosition::new(at.file.clone(), start) });
+                if let Some(what) = self.scan.next(&event.kind, &event.info, flavor, source) {
+                    write = Some(Write { what, position: start.clone() });
                     if !self.wants_last {
                         return Ok(write);
                     }
                 }
             }
-
-            if page.len() < n_events {
-                break;
-            }
-
-            // If one compressed transaction fills the whole page, the offset cannot advance, so the
-            // page is read again with twice the limit.
-            match next_page(&page).filter(|offset| *offset > at.offset) {
-                Some(offset) => (at.offset, n_events) = (offset, PAGE_EVENTS),
-                None => n_events *= 2,
-            }
         }
 
         Ok(write)
     }
-}
-
-/// The offset at which the next page begins. Events inside a compressed transaction have no offsets
-/// of their own, so a page that ends in one is followed by a page that begins with it.
-fn next_page(page: &[EventLine]) -> Option<u64> {
-    let (_, offset, _, _, end, _) = page.last()?;
-    let is_compressed = page
-        .iter()
-        .any(|(_, at, event_type, ..)| at == offset && event_type == "Transaction_payload");
-    // The event's header has only 32 bits for its end, which wraps around in a file above 4 GiB.
-    // The last event is then read again.
-    Some(if is_compressed || end <= offset { *offset } else { *end })
 }

@@ -6,7 +6,7 @@ use dm_model::{
     error::{Class, Code, Coded, Level, Scope},
     server::check::Violation,
 };
-use dm_mysql::replica_status::ReplicaLag;
+use dm_mysql::{replica_status::ReplicaLag, source::unlogged::Unlogged};
 
 use crate::Side;
 
@@ -31,6 +31,12 @@ pub(crate) enum BlockProblem {
         "{side} is another server than before, or its binlog was reset, purged or switched off"
     )]
     OtherBinlog { side: Side },
+    #[error("in {side}, {problem}")]
+    Unlogged { side: Side, problem: Unlogged },
+    #[error(
+        "the block of {side} does not reach {member}, where {accounts} could write after a failover"
+    )]
+    OpenMember { side: Side, member: String, accounts: String },
     #[error("{side} is a replica and may lack changes: {lag}")]
     Lagging { side: Side, lag: ReplicaLag },
     #[error("{side} receives writes from another server, which a block on it does not stop")]
@@ -172,6 +178,12 @@ impl Coded for BlockProblem {
                 (60541, "Find it with XA RECOVER, and run XA COMMIT or XA ROLLBACK.")
             }
             Self::Setting { violation, .. } => return violation.code(),
+            Self::Unlogged { problem, .. } => return problem.code(),
+            Self::OpenMember { .. } => (
+                63743,
+                "Accept this finding, and lock the accounts on that server as soon as the \
+                 application has moved. If it ever moves back, unlock them there yourself.",
+            ),
             Self::OtherBinlog { .. } => (60547, "Check `from` in the source file."),
             Self::Lagging { lag: ReplicaLag::Hidden, .. } => {
                 (60822, "GRANT SLAVE MONITOR ON *.* to the source's user.")

@@ -11,6 +11,8 @@ use dm_model::{
 };
 use dm_mysql::{Result, inspector::Inspector};
 use dm_rules::block_allow::{is_meta_schema, is_system_schema};
+use dm_store::fence::task_fact;
+use futures::future::try_join_all;
 
 use crate::{
     Migration, Source, catalog,
@@ -136,8 +138,20 @@ impl ServerInfo {
 }
 
 /// One connection to each source, in their order.
+///
+/// It fails on another Galera node than the one whose GTIDs a subtask has. The end of that node's
+/// binlog could not be compared with the subtask's progress.
 pub(crate) async fn connect_all(migration: &Migration) -> Result<Vec<Inspector>> {
-    futures::future::try_join_all(migration.sources.iter().map(Source::connect)).await
+    let servers = try_join_all(migration.sources.iter().map(Source::connect)).await?;
+    for (source, server) in migration.sources.iter().zip(&servers) {
+        if server.facts().flavor == Flavor::MariaDb {
+            // A user who may not read the meta schema has not replicated either.
+            let node = server.facts().node();
+            if_allowed(Box::pin(task_fact::check_galera_node(&source.config, &node)).await)?;
+        }
+    }
+
+    Ok(servers)
 }
 
 /// As [`Login::all_in`]. `None`: DM's user may not read the accounts.

@@ -1,10 +1,13 @@
 //! Sources that lack changes, or do not log them: replicas and binlog filters.
 
 use anyhow::{Result, ensure};
-use dm_tests::{Server, ServerKind, ServerOptions, cluster::Options, pair::end_of_log};
+use dm_mysql::{inspector::Inspector, source::unlogged};
+use dm_tests::{Server, ServerKind, ServerOptions, cluster::Options, pair::end_of_log, wait};
+use mysql_async::prelude::Queryable;
+use rand::{Rng, SeedableRng, rngs::StdRng};
 use serde_json::Value;
 
-use crate::cluster::fixture::{Fixture, says, source_text};
+use crate::cluster::fixture::{Fixture, SOON, says, source_text};
 
 /// A cluster whose source `one` is the returned server. `fixture.source` can be its primary.
 async fn start(kind: ServerKind, option: &str) -> Result<(Fixture, Server)> {
@@ -115,6 +118,151 @@ async fn binlog_do_db_is_a_warning_until_a_replicated_table_is_not_logged() -> R
     source.execute(&["CREATE DATABASE app2", "CREATE TABLE app2.t (id INT PRIMARY KEY)"]).await?;
 
     says(&fixture.wait_error("app").await?, &["60821", "`app2`", "binlog_do_db"])
+}
+
+/// The application writes `n_rows` rows. Only the binlog can bring them to the target.
+async fn write_rows(source: &Server, n_rows: u32) -> Result<()> {
+    for _ in 0..n_rows {
+        source.execute(&["INSERT INTO app.t SELECT COUNT(*) FROM app.t"]).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_list_in_one_binlog_do_db_cannot_be_cut_over() -> Result<()> {
+    let (fixture, source) = start(ServerKind::MariaDb, "--binlog-do-db=app,crm").await?;
+    write_rows(&source, 1).await?;
+    let started = fixture.start_task("app", "all", &["one"], "app").await?;
+    says(&started["checkResult"], &["binlog_do_db=app,crm", "Write one row"])?;
+    fixture.wait_stage("app", "Running", "Sync").await?;
+
+    // Both sides are equal, so only the filter can be the reason.
+    let refused = cutover(&fixture, "60s").await?;
+    says(&refused, &["\"result\":false", "63742", "binlog_do_db=app,crm", "Write one row"])
+}
+
+/// SHOW MASTER STATUS prints the same list before and after the restart.
+async fn only_a_row_since_the_start_counts(kind: ServerKind, session: &str) -> Result<()> {
+    let options = ServerOptions::default().with("--binlog-do-db=app").with("--binlog-do-db=crm");
+    let mut server = Server::start(kind, options).await?;
+    for database in ["app", "crm"] {
+        let table = format!("CREATE TABLE {database}.t (id INT PRIMARY KEY)");
+        server.execute(&[&format!("CREATE DATABASE {database}"), &table]).await?;
+    }
+
+    let unproven = async |server: &Server| {
+        let mut inspector = Inspector::connect(&server.config()).await?;
+        let problems = unlogged::find(&mut inspector, &["app", "crm"].into()).await?;
+        anyhow::Ok(problems.iter().flat_map(|it| it.databases().clone()).collect::<Vec<_>>())
+    };
+    ensure!(unproven(&server).await? == ["app", "crm"]);
+
+    let rotate = "FLUSH BINARY LOGS";
+    server.execute(&[session, "INSERT INTO app.t VALUES (1)", rotate, rotate, rotate]).await?;
+    ensure!(unproven(&server).await? == ["crm"]);
+
+    // A restart within two seconds of the start is not noticed.
+    let uptime = async || {
+        let status: Option<(String, u64)> =
+            server.connect().await?.query_first("SHOW GLOBAL STATUS LIKE 'Uptime'").await?;
+        Ok(status.filter(|(_, seconds)| *seconds > 3))
+    };
+    wait::until("an uptime of 4 s", SOON, uptime).await?;
+    server.kill();
+    server.start_again().await?;
+
+    server.execute(&[session, rotate, "INSERT INTO crm.t VALUES (1)"]).await?;
+    ensure!(unproven(&server).await? == ["app"]);
+
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_row_since_the_start_of_mariadb_counts() -> Result<()> {
+    only_a_row_since_the_start_counts(ServerKind::MariaDb, "DO 1").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_compressed_row_since_the_start_of_mysql_counts() -> Result<()> {
+    let compress = "SET binlog_transaction_compression = ON";
+    only_a_row_since_the_start_counts(ServerKind::MySql, compress).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_target_that_may_not_log_gets_no_reverse_task() -> Result<()> {
+    for filter in [&["app,crm"][..], &["app", "crm"]] {
+        let (mut fixture, source) = start(ServerKind::MariaDb, "--relay-log=relay").await?;
+        let options: Vec<_> = filter.iter().map(|it| format!("--binlog-do-db={it}")).collect();
+        let options: Vec<_> = options.iter().map(String::as_str).collect();
+        fixture.target.restart_with(&options).await?;
+        fixture.start_task("app", "all", &["one"], "app").await?;
+        fixture.wait_stage("app", "Running", "Sync").await?;
+
+        let line = "cutover app --dry-run --block external --recompare --timeout 60s";
+        let dry_run = async || fixture.dmctl().json(&line.split(' ').collect::<Vec<_>>()).await;
+        says(&dry_run().await?, &["63742", "cannot replicate from the target"])?;
+
+        write_rows(&source, 1).await?;
+        let report = dry_run().await?.to_string();
+        ensure!(report.contains("63742") == (filter.len() == 1), "{report}");
+    }
+
+    Ok(())
+}
+
+/// Writes and repairs in a random order, under each kind of filter. A cutover commits only if the
+/// server logs the database, and then with all rows. `DM_SEED` repeats a run.
+#[tokio::test(flavor = "multi_thread")]
+async fn no_cutover_commits_a_row_that_was_not_logged() -> Result<()> {
+    let seed = std::env::var("DM_SEED").map_or_else(|_| Ok(rand::random()), |it| it.parse())?;
+    let mut rng = StdRng::seed_from_u64(seed);
+    println!("DM_SEED={seed}");
+
+    for (filter, is_logged) in [
+        (&["do-db=app,crm"][..], false),
+        (&["do-db=crm,app", "do-db=mysql"], false),
+        (&["do-db=crm"], false),
+        (&["ignore-db=crm", "ignore-db=app"], false),
+        (&["do-db=crm", "do-db=app"], true),
+        (&["ignore-db=crm,mysql"], true),
+    ] {
+        // The rows from before the restart are in the binlog, and must not count as evidence.
+        let (fixture, mut source) = start(ServerKind::MariaDb, "--relay-log=relay").await?;
+        fixture.start_task("app", "all", &["one"], "app").await?;
+        fixture.wait_stage("app", "Running", "Sync").await?;
+        write_rows(&source, rng.random_range(1..4)).await?;
+        let options: Vec<_> = filter.iter().map(|it| format!("--binlog-{it}")).collect();
+        source.restart_with(&options.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+
+        for _ in 0..rng.random_range(0..4) {
+            write_rows(&source, rng.random_range(0..3)).await?;
+            if rng.random_bool(0.5) {
+                // A paused task may refuse it.
+                fixture.dmctl().json(&["table", "copy", "app", "app.t"]).await?;
+            }
+        }
+
+        // The last row may be written after the comparison, when only the binlog could show it.
+        let last_row = format!(
+            "mariadb --no-defaults -uroot -h127.0.0.1 -P{} \
+             -e 'INSERT INTO app.t SELECT COUNT(*) FROM app.t'",
+            source.port()
+        );
+        if is_logged {
+            write_rows(&source, 1).await?;
+        }
+        let line = "cutover app --block external --no-reverse --accept-items=settings --recompare \
+                    --quiet-time 200ms --timeout 20s --max-downtime 60s --switch-command true \
+                    --resume-command true --pause-command";
+        let words: Vec<_> = line.split_whitespace().chain([last_row.as_str()]).collect();
+        let report = fixture.dmctl().json(&words).await?;
+
+        ensure!((report["result"] == true) == is_logged, "{filter:?}: {report}");
+        let n_rows = source.number("SELECT COUNT(*) FROM app.t").await?;
+        ensure!(!is_logged || fixture.count_at_target("app").await? == n_rows, "{filter:?}");
+    }
+
+    Ok(())
 }
 
 async fn cutover_waits_for_the_replica(kind: ServerKind) -> Result<()> {

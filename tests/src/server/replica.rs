@@ -1,10 +1,13 @@
 //! A replica of a source, for failovers. Every function fails if a server refuses a statement.
 
+mod clusters;
+
 use std::time::Duration;
 
 use anyhow::Result;
 use mysql_async::{Row, prelude::Queryable};
 
+pub use self::clusters::{start_galera, start_group};
 use super::{Server, ServerKind, ServerOptions, Version};
 use crate::wait;
 

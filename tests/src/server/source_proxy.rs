@@ -86,8 +86,13 @@ impl SourceProxy {
 
     /// Ends all connections. New ones go to this port.
     pub fn switch(&self, server_port: u16) {
+        self.redirect(server_port);
+        self.cut();
+    }
+
+    /// New connections go to this port. The open ones stay.
+    pub fn redirect(&self, server_port: u16) {
         self.server.store(server_port, Ordering::Relaxed);
-        self.cut.send_modify(|n| *n += 1);
     }
 
     /// Ends all connections.

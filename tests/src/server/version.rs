@@ -38,6 +38,8 @@ impl Version {
     pub const MARIADB_10_5: Self = Self { kind: ServerKind::MariaDb, number: "10.5" };
     pub const MARIADB_10_11: Self = Self { kind: ServerKind::MariaDb, number: "10.11" };
     pub const MARIADB_11_8: Self = Self { kind: ServerKind::MariaDb, number: "11.8" };
+    /// 10.11 with the Galera library, for [`super::replica::start_galera`].
+    pub(super) const MARIADB_GALERA: Self = Self { kind: ServerKind::MariaDb, number: "galera" };
     pub const MYSQL_5_7: Self = Self { kind: ServerKind::MySql, number: "5.7" };
     pub const MYSQL_8_0: Self = Self { kind: ServerKind::MySql, number: "8.0" };
     pub const MYSQL_8_4: Self = Self { kind: ServerKind::MySql, number: "8.4" };

@@ -38,7 +38,8 @@ const OUTDATED_SOURCE: Code = Code::new(
 );
 
 /// Fails if the target has the rules of a later file, or ignores more columns. On the same
-/// connection, it first recalls the rules of the sources that have left the task.
+/// connection, it recalls the rules of the sources that have left the task, and the Galera node to
+/// which the subtask is bound.
 pub(super) async fn reconcile(
     ownership: &mut Ownership,
     resolved: &ResolvedSubtask,
@@ -70,7 +71,12 @@ pub(super) async fn reconcile(
 
     let ignored_columns = task_fact::ignored_columns(&mut conn, target).await?;
     Box::pin(dm_subtask::ownership::tool_tables::recall(&mut conn, ownership)).await?;
+    let node = Box::pin(dm_subtask::ownership::galera::bind(&mut conn, ownership)).await?;
     let _closed = conn.disconnect().await;
+
+    if let Some(fact) = node {
+        store(ownership, &fact).await?;
+    }
 
     record_ignored_columns(ownership, ignored_columns).await
 }
@@ -96,7 +102,7 @@ fn outdated(subtask: &SubtaskId, file: ConfigFile, differences: &[String]) -> Re
 }
 
 /// Fails unless the task's `ignore-columns` is an allowed update of the `stored` rules. Stores it
-/// if it differs; no applier runs yet, so the first progress row can fence the write.
+/// if it differs.
 async fn record_ignored_columns(
     ownership: &mut Ownership,
     stored: Vec<dm_projection::Rule>,
@@ -108,13 +114,17 @@ async fn record_ignored_columns(
         return Ok(());
     }
 
+    let fact = Fact::IgnoredColumns(rules.clone());
+    store(ownership, &fact).await
+}
+
+/// No applier runs yet, so the first progress row can fence the write.
+async fn store(ownership: &mut Ownership, fact: &Fact) -> Result<(), EarlyEnd> {
     let mut rows = ownership.takeover.taken.rows.clone();
     let Some(row) = rows.first_mut() else { return Ok(()) };
 
     let mut writer = ownership.writer(row.clone());
-    let written = writer
-        .write(&[task_fact::put(&ownership.target, &Fact::IgnoredColumns(rules.clone()))])
-        .await;
+    let written = writer.write(&[task_fact::put(&ownership.target, fact)]).await;
     *row = writer.close().await;
     written.map_err(WriteRefusal::into_early_end)?;
     ownership.set_progress_rows(&rows);

@@ -6,6 +6,7 @@
 
 mod cutover;
 pub mod errant;
+pub mod galera;
 pub mod loaded_dump;
 pub mod tool_tables;
 

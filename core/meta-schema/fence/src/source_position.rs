@@ -61,6 +61,11 @@ impl SourcePosition {
         positions
     }
 
+    /// The UUID of the server that was read. Empty when it is not known.
+    pub fn server(&self) -> &str {
+        &self.server
+    }
+
     /// `by_gtid`: the flavor of the server, if the source has `enable-gtid`.
     pub fn requirement(&self, by_gtid: Option<Flavor>) -> Requirement<'_> {
         match self.gtids.first() {

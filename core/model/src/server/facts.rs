@@ -5,7 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use super::{Provider, ServerRun};
+use super::{
+    Provider, ServerRun,
+    galera::{GaleraGtids, Node},
+};
 use crate::{Flavor, Product};
 
 /// What determines the privileges that a server knows.
@@ -40,6 +43,10 @@ pub struct ServerFacts {
     pub port: u16,
     /// `ON`, `OFF`, … of MySQL; `None` on MariaDB, where GTIDs are always there.
     pub gtid_mode: Option<String>,
+    /// `None` unless the server is a node of a MariaDB Galera cluster.
+    pub galera: Option<GaleraGtids>,
+    /// Group Replication is configured. It need not be running.
+    pub has_group_name: bool,
     pub log_bin: bool,
     /// As the server spells it. [`check`](super::check) evaluates this and the row image.
     pub binlog_format: String,
@@ -104,7 +111,8 @@ impl ServerIdentity {
 impl ServerFacts {
     /// The global variables that [`Self::parse`] reads.
     pub fn variables() -> impl Iterator<Item = &'static str> {
-        VARIABLES.into_iter().chain(PRIMARY_KEYS).chain(Provider::VARIABLES)
+        let own = VARIABLES.into_iter().chain(PRIMARY_KEYS);
+        own.chain(Provider::VARIABLES).chain(GaleraGtids::VARIABLES)
     }
 
     /// Interprets a server's answers. `version` is the result of `VERSION()`, `start` is in Unix
@@ -148,6 +156,8 @@ impl ServerFacts {
             hostname,
             port,
             gtid_mode: variables.get("gtid_mode").cloned(),
+            galera: GaleraGtids::parse(variables),
+            has_group_name: !text("group_replication_group_name").is_empty(),
             log_bin: is_on("log_bin"),
             binlog_format: text("binlog_format"),
             row_image: text("binlog_row_image"),
@@ -178,6 +188,15 @@ impl ServerFacts {
             server_id: self.server_id,
             hostname: self.hostname.clone(),
             port: self.port,
+        }
+    }
+
+    /// The server, for the rules about a failover between Galera nodes.
+    pub fn node(&self) -> Node {
+        Node {
+            uuid: self.server_uuid.clone(),
+            name: format!("{}:{}", self.hostname, self.port),
+            has_own_gtids: self.galera == Some(GaleraGtids::PerNode),
         }
     }
 

@@ -6,6 +6,7 @@ use dm_model::{
     BinlogPosition, Flavor, GtidSet, TableName,
     gtid::{mariadb, mysql},
     quoting::literal,
+    server::BinlogFilter,
 };
 use mysql_async::{Conn, Row, prelude::Queryable};
 
@@ -44,18 +45,20 @@ impl Event {
 }
 
 /// The lists of `binlog_do_db` and `binlog_ignore_db`.
-pub async fn binlog_schemas(conn: &mut Conn, facts: &ServerFacts) -> Result<[Vec<String>; 2]> {
+pub async fn binlog_filter(conn: &mut Conn, facts: &ServerFacts) -> Result<BinlogFilter> {
     let has_new_words = facts.flavor == Flavor::MySql && facts.is_at_least(8, 2);
     let sql = if has_new_words { "SHOW BINARY LOG STATUS" } else { "SHOW MASTER STATUS" };
     let row: Option<Row> =
         conn.query_first(sql).await.map_err(Error::query("read which schemas are logged"))?;
 
     // A server without a binlog returns no row.
-    let Some(row) = row else { return Ok([Vec::new(), Vec::new()]) };
-    let lists: [String; 2] =
-        [typed::column(&row, "Binlog_Do_DB")?, typed::column(&row, "Binlog_Ignore_DB")?];
+    let Some(row) = row else { return Ok(BinlogFilter::default()) };
 
-    Ok(lists.map(|list| list.split_terminator(',').map(str::to_owned).collect()))
+    Ok(BinlogFilter {
+        do_db: typed::column(&row, "Binlog_Do_DB")?,
+        ignore_db: typed::column(&row, "Binlog_Ignore_DB")?,
+        ignores_case: facts.lower_case_table_names > 0,
+    })
 }
 
 /// How many connections the server allows, and how many of them others use. A limit of 0 means that

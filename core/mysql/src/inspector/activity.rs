@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use dm_model::{Location, quoting::literal};
+use dm_model::{Location, quoting::literal, server::BinlogFilter};
 
 use super::{Inspector, limited};
 use crate::{
     Result,
-    catalog::schema,
+    catalog::{probe, schema},
     replica_status::{self, ReplicaLag},
     tidb_servers::{self, TidbServer},
 };
@@ -33,6 +33,22 @@ impl Inspector {
     /// `None`: the server writes no binlog.
     pub async fn binlog_end(&mut self) -> Result<Option<Location>> {
         limited(schema::binlog_status(&mut self.conn, &self.facts)).await
+    }
+
+    /// The binlog files, oldest first.
+    ///
+    /// # Errors
+    /// The server writes no binlog, or does not answer.
+    pub async fn binary_logs(&mut self) -> Result<Vec<schema::BinlogFile>> {
+        limited(schema::binary_logs(&mut self.conn)).await
+    }
+
+    /// Which databases the server logs.
+    ///
+    /// # Errors
+    /// The server does not answer, or the user lacks REPLICATION CLIENT.
+    pub async fn binlog_filter(&mut self) -> Result<BinlogFilter> {
+        limited(probe::binlog_filter(&mut self.conn, &self.facts)).await
     }
 
     /// `None`: the server is no replica, or has applied everything that it has received. Waits

@@ -5,7 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use dm_model::error::{Class, Code, Coded, Level, Scope};
+use dm_model::{
+    error::{Class, Code, Coded, Level, Scope},
+    server::{BinlogFilter, Logging},
+};
 use mysql_async::{Conn, prelude::Queryable};
 
 use crate::{Error, Result, ServerFacts, catalog::probe, replica_status};
@@ -36,9 +39,7 @@ pub struct BinlogSettings {
     /// The server's name for `log_replica_updates`, if it is off.
     disabled_replica_updates: Option<&'static str>,
     is_galera: bool,
-    ignores_case: bool,
-    do_db: Vec<String>,
-    ignore_db: Vec<String>,
+    pub filter: BinlogFilter,
 }
 
 impl BinlogSettings {
@@ -53,32 +54,21 @@ impl BinlogSettings {
             conn.query(sql).await.map_err(Error::query("read the binlog settings"))?;
         let variables: BTreeMap<_, _> = rows.into_iter().collect();
         let is = |name: &str, value: &str| variables.get(name).is_some_and(|found| found == value);
-        let [do_db, ignore_db] = probe::binlog_schemas(conn, facts).await?;
 
         Ok(Self {
             disabled_replica_updates: ["log_replica_updates", "log_slave_updates"]
                 .into_iter()
                 .find(|name| is(name, "OFF")),
             is_galera: is("wsrep_on", "ON"),
-            ignores_case: facts.lower_case_table_names > 0,
-            do_db,
-            ignore_db,
+            filter: probe::binlog_filter(conn, facts).await?,
         })
-    }
-
-    /// The name of the filter in effect. A server with `binlog_do_db` disregards
-    /// `binlog_ignore_db`. See the MySQL manual, "Evaluation of Database-Level Replication and
-    /// Binary Logging Options".
-    pub fn database_filter(&self) -> Option<&'static str> {
-        let filters = [("binlog_do_db", &self.do_db), ("binlog_ignore_db", &self.ignore_db)];
-        filters.into_iter().find(|(_, list)| !list.is_empty()).map(|(setting, _)| setting)
     }
 
     /// Which DDL the filter drops: it goes by the session's default database (MySQL manual,
     /// "Evaluation of Database-Level Replication and Binary Logging Options").
     pub fn ddl_warning(&self) -> Option<String> {
-        let setting = self.database_filter()?;
-        let without_use = if self.do_db.is_empty() { "" } else { "without USE, or " };
+        let (setting, _) = self.filter.in_effect()?;
+        let without_use = if self.filter.do_db.is_empty() { "" } else { "without USE, or " };
         Some(format!(
             "the source has {setting}: DDL from a session {without_use}whose default \
              database is filtered out is not logged, and never reaches the target. \
@@ -86,18 +76,16 @@ impl BinlogSettings {
         ))
     }
 
-    /// The gap if row changes in this database are not logged.
+    /// The gap if the filter excludes this database, or is meant to. Whether a list with a comma
+    /// includes it, only [`unlogged`](super::unlogged) can determine.
     pub fn database_gap(&self, database: &str) -> Option<BinlogGap> {
-        let setting = self.database_filter()?;
-        let has = |list: &[String]| {
-            list.iter().any(|name| {
-                name == database || (self.ignores_case && name.eq_ignore_ascii_case(database))
-            })
-        };
-
-        let is_logged =
-            if self.do_db.is_empty() { !has(&self.ignore_db) } else { has(&self.do_db) };
-        (!is_logged).then(|| BinlogGap::Database { database: database.to_owned(), setting })
+        let (setting, _) = self.filter.in_effect()?;
+        match self.filter.logging(database) {
+            Logging::Logged | Logging::ProbablyLogged => None,
+            Logging::ProbablyFiltered | Logging::Filtered => {
+                Some(BinlogGap::Database { database: database.to_owned(), setting })
+            }
+        }
     }
 
     /// The gap if the server currently receives changes from others and does not log them.

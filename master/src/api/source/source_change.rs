@@ -19,7 +19,7 @@ use dm_model::{
 use dm_mysql::{Connector, Purpose, connector::background, facts, gtid_check};
 use dm_precheck::gather::meta_tables;
 use dm_state::{State, record::DesiredStage};
-use dm_store::{errant, source_position, task_rules};
+use dm_store::{errant, fence::task_fact, source_position, task_rules};
 use tokio::time::timeout;
 
 use crate::{
@@ -121,6 +121,10 @@ async fn check_server(
         let source = Connector::new(&new.from, Purpose::Check);
         let mut conn = source.connect().await?;
         let found = facts(&mut conn).await?;
+
+        if !positions.is_empty() {
+            Box::pin(task_fact::check_galera_node(old, &found.node())).await?;
+        }
 
         let mut removed = GtidSet::empty(found.flavor);
         if let Some(server) = errant::server(&mut conn, &found).await? {

@@ -21,7 +21,7 @@ use dm_model::{
     error::{Report, Retry},
     gtid::mysql,
 };
-use dm_mysql::{Connector, Purpose, ServerFacts, facts, gtid_check};
+use dm_mysql::{Connector, Purpose, ServerFacts, facts, gtid_check, schema};
 use futures::future::BoxFuture;
 use mysql_async::{GnoInterval, Sid};
 use tokio::{
@@ -212,6 +212,7 @@ async fn open(
         ));
     }
 
+    timeout(OPEN_LIMIT, check_own_binlog(request)).await.map_err(late)??;
     let events = timeout(OPEN_LIMIT, dump(request, &found)).await.map_err(late)??;
     Ok((Stream::Direct(events), found.server_uuid))
 }
@@ -229,6 +230,12 @@ async fn open_relay(
             .open_at(request.server.as_deref().unwrap_or(current), &request.location.position)
             .await;
     };
+
+    // The relay log follows the source to any Galera node, in whose files the same GTIDs denote
+    // other transactions.
+    if request.source.only_node().is_some() {
+        return relay.open_after(current, gtids).await;
+    }
 
     match relay.open_former(current, gtids).await? {
         Some(reader) => Ok(Some(reader)),
@@ -253,6 +260,26 @@ async fn check(request: &BinlogRequest) -> Result<ServerFacts, Report> {
     }
 
     Ok(found)
+}
+
+/// A Galera node that rejoins by a state transfer gets the binlog and the GTIDs of the donor. If
+/// those hold on one node only, the file of the location must therefore still exist.
+async fn check_own_binlog(request: &BinlogRequest) -> Result<(), Report> {
+    let file = &request.location.position.file;
+    if request.source.only_node().is_none() || request.gtids().is_none() || file.is_empty() {
+        return Ok(());
+    }
+
+    let mut conn = request.source.for_purpose(Purpose::Check).connect().await.map_err(of_ours)?;
+    let files = schema::binary_logs(&mut conn).await.map_err(of_ours)?;
+    let _closed = conn.disconnect().await;
+    if files.iter().any(|listed| listed.name == *file) {
+        return Ok(());
+    }
+
+    let cause = "it was purged, or replaced in a state transfer; with wsrep_gtid_mode=OFF, the \
+                 GTIDs in other files may be those of another Galera node";
+    Err(failed(&format!("the source no longer has {file}"), cause.to_owned(), Retry::Never))
 }
 
 /// Requests the binlog from the server that [`check`] has found.

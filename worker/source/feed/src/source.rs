@@ -12,6 +12,7 @@ use dm_fence::StreamId;
 use dm_model::{
     BinlogPosition, ClusterId, Flavor, GtidSet, Location,
     error::{Class, Code, Level, Report, Retry, Scope},
+    server::galera::Node,
 };
 use dm_mysql::{Connector, Purpose, ServerFacts, facts, schema};
 use dm_runtime::shared::Answers;
@@ -90,6 +91,9 @@ impl Source {
             )
         };
 
+        let connector =
+            if facts.galera.is_some() { connector.after_reading(facts.node()) } else { connector };
+
         Ok(Self {
             flavor: config.flavor.unwrap_or(facts.flavor),
             by_gtid: config.enable_gtid,
@@ -106,6 +110,14 @@ impl Source {
             charsets,
             capabilities,
         })
+    }
+
+    /// Refuses every other server than `node` from now on, whatever its settings are.
+    pub fn bind_to(&mut self, node: Node) {
+        self.connector = self.connector.after_reading(node);
+        if self.replica_user.is_none() {
+            self.rows = self.connector.clone();
+        }
     }
 
     /// The same server for another stream of the subtask, which needs ids of its own.

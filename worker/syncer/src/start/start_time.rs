@@ -62,6 +62,9 @@ fn discard_old_state(ownership: &Ownership, start: &mut EngineStart) -> Vec<SqlW
         statements.push(task_fact::put(target, &Fact::StartTime(Some(note))));
     }
 
+    let node = ownership.source.connector.only_node().cloned();
+    statements.push(task_fact::put(target, &Fact::GaleraNode(node)));
+
     // The PREPARE of these XA transactions may be read again.
     start.prepared.clear();
     statements.push(prepared_xa::clear(target));

@@ -147,6 +147,7 @@ const COLUMNS: [(&str, &str); 24] = [
   selection LONGTEXT,
   errant_gtids LONGTEXT,
   real_tables LONGTEXT,
+  galera_node TEXT,
   PRIMARY KEY (task, source)",
     ),
     (
@@ -264,11 +265,12 @@ const COLUMNS: [(&str, &str); 24] = [
 ];
 
 /// Columns that the tables of an earlier release lack: the table, the column and its type.
-const ADDED_COLUMNS: [(&str, &str, &str); 7] = [
+const ADDED_COLUMNS: [(&str, &str, &str); 8] = [
     (CHUNK, "src_partitions", "TEXT NULL"),
     (FACT, "selection", "LONGTEXT"),
     (FACT, "errant_gtids", "LONGTEXT"),
     (FACT, "real_tables", "LONGTEXT"),
+    (FACT, "galera_node", "TEXT"),
     (KEPT_ROWS, "version", "BIGINT NOT NULL DEFAULT 0"),
     (VALIDATION, "postponed", "MEDIUMTEXT"),
     (VALIDATION, "rescans", "MEDIUMTEXT"),

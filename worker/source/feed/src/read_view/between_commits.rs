@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use dm_model::{Location, TableName};
+use dm_model::{Location, TableName, server::Logging};
 use dm_mysql::{ServerFacts, binlog_gap::BinlogSettings};
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::time::{Instant, sleep};
@@ -32,8 +32,8 @@ pub(super) async fn is_provable(
         return Ok(false);
     }
     let settings = BinlogSettings::read(conn, server).await?;
-    let is_filtered = tables.iter().any(|table| settings.database_gap(&table.schema).is_some());
-    Ok(!is_filtered && settings.replica_gap(conn, server).await?.is_none())
+    let is_logged = |table: &TableName| settings.filter.logging(&table.schema) == Logging::Logged;
+    Ok(tables.iter().all(is_logged) && settings.replica_gap(conn, server).await?.is_none())
 }
 
 /// Begins the snapshots, and returns their location. `None`: the server has committed without a

@@ -45,6 +45,7 @@ pub(super) async fn try_open(
 ) -> Result<Option<ReadView>, Error> {
     let config = source.rows.config();
     let mut primary = Box::pin(Inspector::connect(source.connector.config())).await?;
+    source.connector.admit(primary.facts())?;
     let mut replica = Box::pin(Inspector::connect(config)).await?;
     let mut pair = Pair { primary: &mut primary, replica: &mut replica, config };
     pair.check().await?;

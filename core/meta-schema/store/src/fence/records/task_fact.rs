@@ -8,7 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_config::{SubtaskConfig, subtask::copy_rules::CopyRules};
 use dm_model::{
     TableName,
+    error::Retry,
     quoting::{literal, literal_or_null},
+    server::galera::Node,
 };
 use dm_mysql::{Connector, Purpose, Result, catalog::schema, error_number};
 use dm_original_checkpoint::{handover::Handover, replay::Replay};
@@ -78,6 +80,8 @@ pub enum Fact {
     IgnoredColumns(Vec<dm_projection::Rule>),
     /// The subtask's [`SubtaskConfig::real_tables`].
     RealTables(BTreeSet<TableName>),
+    /// The only server on which the subtask's GTIDs hold; see [`Node::bind`].
+    GaleraNode(Option<Node>),
 }
 
 /// Stores a fact.
@@ -95,6 +99,7 @@ pub fn put(target: &FenceTarget, fact: &Fact) -> SqlWrite {
         Fact::ListedRules(rules) => vec![("listed_rules", json_or_null(rules.as_ref()))],
         Fact::IgnoredColumns(rules) => vec![("ignored_columns", json_literal(rules))],
         Fact::RealTables(tables) => vec![("real_tables", json_literal(tables))],
+        Fact::GaleraNode(node) => vec![("galera_node", json_or_null(node.as_ref()))],
         Fact::BinlogFile(identity) => vec![
             ("binlog_file", literal(&identity.file)),
             ("binlog_file_created", identity.created.to_string()),
@@ -236,19 +241,26 @@ pub async fn ignored_columns(
 
 /// [`Fact::RealTables`]; empty where the meta tables are missing, or those of an earlier release.
 pub async fn real_tables(conn: &mut Conn, config: &SubtaskConfig) -> Result<BTreeSet<TableName>> {
-    let sql = format!(
-        "SELECT real_tables FROM {} WHERE task = {} AND source = {} AND real_tables IS NOT NULL",
-        TableName::new(config.meta_schema.as_str(), tables::FACT),
-        literal(config.id.task.as_str()),
-        literal(config.id.source.as_str())
-    );
-    let row: Option<Row> = match conn.query_first(sql).await {
-        Err(error) if schema::is_absent(&error) => None,
-        Err(error) if error_number::number(&error) == Some(NO_SUCH_COLUMN) => None,
-        row => row.map_err(dm_mysql::Error::query("read the facts about the subtask"))?,
-    };
+    Ok(json_if_present(conn, config, "real_tables").await?.unwrap_or_default())
+}
 
-    row.map_or(Ok(BTreeSet::new()), |row| json_column(&row, tables::FACT, 0, "real_tables"))
+/// [`Fact::GaleraNode`]; `None` also where the meta tables are missing, or those of an earlier
+/// release.
+pub async fn galera_node(conn: &mut Conn, config: &SubtaskConfig) -> Result<Option<Node>> {
+    json_if_present(conn, config, "galera_node").await
+}
+
+/// Checks that the subtask's GTIDs hold on the server `found`, if they are bound to a Galera node.
+///
+/// # Errors
+/// 63740, or the target does not answer.
+pub async fn check_galera_node(config: &SubtaskConfig, found: &Node) -> Result<()> {
+    let mut conn = Connector::new(&config.target, Purpose::Check).connect().await?;
+    let bound = galera_node(&mut conn, config).await;
+    let _closed = conn.disconnect().await;
+
+    let Some(bound) = bound? else { return Ok(()) };
+    bound.admit(found).map_err(|other| dm_mysql::Error::caller(Retry::Never, other))
 }
 
 /// Reads `config.real_tables` from the subtask's target. Afterwards its `tool_patterns` and
@@ -263,6 +275,27 @@ pub async fn recall_real_tables(config: &mut SubtaskConfig) -> Result<()> {
 
     config.real_tables = tables?;
     Ok(())
+}
+
+/// As [`json`], but the table or the column may be missing.
+async fn json_if_present<T: DeserializeOwned>(
+    conn: &mut Conn,
+    config: &SubtaskConfig,
+    name: &'static str,
+) -> Result<Option<T>> {
+    let sql = format!(
+        "SELECT {name} FROM {} WHERE task = {} AND source = {} AND {name} IS NOT NULL",
+        TableName::new(config.meta_schema.as_str(), tables::FACT),
+        literal(config.id.task.as_str()),
+        literal(config.id.source.as_str())
+    );
+    let row: Option<Row> = match conn.query_first(sql).await {
+        Err(error) if schema::is_absent(&error) => None,
+        Err(error) if error_number::number(&error) == Some(NO_SUCH_COLUMN) => None,
+        row => row.map_err(dm_mysql::Error::query("read the facts about the subtask"))?,
+    };
+
+    row.map(|row| json_column(&row, tables::FACT, 0, name)).transpose()
 }
 
 async fn json<T: DeserializeOwned>(
