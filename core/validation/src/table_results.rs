@@ -26,9 +26,11 @@ use crate::record::{
 pub const MAX_DIFFERENCES: usize = 10_000;
 /// A table is stuck once so many of its scans in a row were interrupted.
 const MAX_INTERRUPTIONS: usize = 3;
-/// An event advances [`TableStatus::explained_until`] by this much, so a busy table's record is
-/// saved once in this time. An unlogged write that follows an event sooner leaves no sign.
-const EVENT_COVERS_MS: i64 = 60_000;
+/// An event advances [`TableStatus::explained_until`] by the time for which the table has been busy,
+/// within these limits. So a busy table's record is saved once a minute, and the event of a quiet
+/// one hides no later unlogged write.
+const MIN_COVER_MS: i64 = 1_000;
+const MAX_COVER_MS: i64 = 60_000;
 
 /// The results of a subtask's tables: which need a scan, and which have changed since they were
 /// saved.
@@ -42,6 +44,8 @@ pub struct TableResults {
     n_differences: BTreeMap<TableName, usize>,
     /// How often a scan of the table was begun or resumed since one last finished.
     n_attempts: BTreeMap<TableName, usize>,
+    /// Since when the table has had events without a long pause.
+    busy_since: BTreeMap<TableName, UnixMillis>,
     /// The cutover's requests, in their order, and the index of each by its table.
     rescans: Vec<Rescan>,
     rescan_idxs: BTreeMap<TableName, usize>,
@@ -119,6 +123,7 @@ impl TableResults {
         }
 
         self.n_attempts.retain(|name, _| !former.contains_key(name));
+        self.busy_since.retain(|name, _| !former.contains_key(name));
         former.into_keys().collect()
     }
 
@@ -209,10 +214,18 @@ impl TableResults {
 
     /// The follower has read a row event of the table at `read_at`.
     pub fn note_event(&mut self, name: &TableName, read_at: UnixMillis) {
-        if self.tables.get(name).is_some_and(|table| table.explained_until < Some(read_at)) {
-            let until = UnixMillis(read_at.0.saturating_add(EVENT_COVERS_MS));
-            self.change(name, |table| table.explained_until = Some(until));
+        let Some(until) = self.tables.get(name).map(|table| table.explained_until) else { return };
+        if until >= Some(read_at) {
+            return;
         }
+
+        let busy_since = self.busy_since.entry(name.clone()).or_insert(read_at);
+        if until.is_none_or(|until| read_at.0 - until.0 > MAX_COVER_MS) {
+            *busy_since = read_at;
+        }
+
+        let cover_ms = (read_at.0 - busy_since.0).clamp(MIN_COVER_MS, MAX_COVER_MS);
+        self.change(name, |table| table.explained_until = Some(UnixMillis(read_at.0 + cover_ms)));
     }
 
     /// Begins or resumes a scan, and returns its cursor.
@@ -439,13 +452,17 @@ mod tests {
         let (mut table_results, name) = half_scanned();
         let mut stored = table_results.take_unsaved();
 
-        for seconds in 1..=150 {
+        for seconds in 1..=600 {
             let read_at = UnixMillis(seconds * 1000);
             table_results.note_event(&name, read_at);
             stored.extend(table_results.take_unsaved());
             assert!(stored.last().unwrap().explained_until >= Some(read_at));
         }
-        assert_eq!(stored.len(), 4);
+        assert!(stored.len() < 20, "{}", stored.len());
+
+        // After a pause, an event explains only the next second.
+        table_results.note_event(&name, UnixMillis(900_000));
+        assert_eq!(table_results.take_unsaved()[0].explained_until, Some(UnixMillis(901_000)));
     }
 
     #[test]

@@ -127,8 +127,13 @@ impl Proof {
 
                 let problem =
                     lag::of(source, &end.1, &task, validator.replicated_past(end), undecided);
-                let needs_results =
-                    !matches!(goal, Goal::Applied(_)) && !lag::is_idle(source, &task);
+                let is_idle = lag::is_idle(source, &task);
+                let problem = problem.or_else(|| {
+                    let missing = || "rows are being repaired".to_owned();
+                    (validator.is_repairing && !is_idle)
+                        .then(|| not_validated(source, validator, missing()))
+                });
+                let needs_results = !matches!(goal, Goal::Applied(_)) && !is_idle;
                 problems.extend(problem.or_else(|| needs_results.then(unvalidated).flatten()));
             }
 

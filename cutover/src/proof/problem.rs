@@ -195,7 +195,7 @@ impl Coded for ProofProblem {
             Self::Different { is_cut_over: false, .. } => (
                 60544,
                 "Unless the application already writes to the target, repair the rows; \
-                 `dmctl validation show-error` lists them. If a table differs on purpose, \
+                 `dmctl validation show-error TASK` lists them. If a table differs on purpose, \
                  add `--skip schema.table`, and accept the finding that it was not compared.",
             ),
             Self::Incomplete { .. } => (

@@ -84,7 +84,7 @@ pub(super) async fn run(
     require_accepted(migration, &unfinished)?;
     left_out.append(&mut unfinished);
 
-    Ok(findings::left_out(&left_out, Severity::Warning))
+    Ok(findings::left_out(migration, &left_out, Severity::Warning))
 }
 
 fn require_accepted(migration: &Migration, left_out: &[Table]) -> Result<()> {

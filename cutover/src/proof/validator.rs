@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_model::{Location, TableName, UnixMillis};
 use dm_store::validation::ValidationStore;
 use dm_validation::record::{
-    Mode, OtherWriter, Replicated, Status, TableState, TargetPosition, TargetWatch,
+    DifferenceState, Mode, OtherWriter, Replicated, Status, TableState, TargetPosition, TargetWatch,
 };
 
 use crate::{
@@ -26,6 +26,8 @@ pub(crate) struct Validator {
     pub(crate) status: Status,
     /// The source tables whose changes need not be compared.
     pub(crate) postponed: BTreeSet<TableName>,
+    /// A requested repair was unfinished at the last [`refresh`](Self::refresh).
+    pub(crate) is_repairing: bool,
     /// Results of earlier passes do not count.
     min_pass: u64,
     /// An earlier cutover has completed.
@@ -49,6 +51,7 @@ impl Validator {
             store,
             status: Status::default(),
             postponed,
+            is_repairing: false,
             min_pass,
             is_cut_over,
             outdated_scans: BTreeMap::new(),
@@ -59,6 +62,9 @@ impl Validator {
     /// somebody keeps writing to a target table, so that no scan of it will ever be current.
     pub(crate) async fn refresh(&mut self, migration: &Migration) -> Result<()> {
         self.status = self.store.status().await?;
+        self.is_repairing = self.status.differences.n_open > 0
+            && !self.store.tables_with(&[DifferenceState::RepairRequested]).await?.is_empty();
+
         let Status { tables: Some(counts), n_outdated, .. } = &mut self.status else {
             return Ok(());
         };

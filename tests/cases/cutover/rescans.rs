@@ -136,7 +136,9 @@ async fn no_damage_is_committed(target: impl Into<Version>, n_rounds: u32) -> Re
         let report = env.json(&cutover).await?;
         let is_named = text(&report, 60544).ends_with(&format!(": `app`.`{table}`"));
         ensure!(report["result"] == false && is_named, "seed {seed}, {damage}: {report}");
-        repair(env).await?;
+
+        // The next cutover waits for the repair.
+        env.cluster.dmctl().ok(&["validation", "repair", "app", "--all"]).await?;
     }
 
     let report = env.json(&cutover).await?;

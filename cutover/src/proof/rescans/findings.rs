@@ -37,7 +37,7 @@ pub(in crate::proof) fn findings(
         return (findings, None);
     }
 
-    findings.extend(left_out(&plan.left_out, Severity::NotChecked));
+    findings.extend(left_out(migration, &plan.left_out, Severity::NotChecked));
     (findings, oldest_scan(&plan.left_out).map(age))
 }
 
@@ -70,7 +70,15 @@ pub(in crate::proof) fn add_notes(migration: &Migration, plan: &Plan, all: &mut 
 }
 
 /// The one line about all tables that are left out, the oldest scan first.
-pub(super) fn left_out(tables: &[Table], severity: Severity) -> Option<Finding> {
+pub(super) fn left_out(
+    migration: &Migration,
+    tables: &[Table],
+    severity: Severity,
+) -> Option<Finding> {
+    if migration.options.recompares {
+        return None;
+    }
+
     let mut sorted: Vec<_> = tables.iter().collect();
     sorted.sort_by_key(|table| table.compared_at());
 
