@@ -229,7 +229,7 @@ pub(crate) enum CtlCommand {
     /// Without --master-addr it runs a dm-master and a dm-worker of its own, which other dmctl
     /// commands on this machine use by default. After an interruption, the same command resumes the
     /// migration.
-    Migrate(migrate::MigrateArgs),
+    Migrate(Box<migrate::MigrateArgs>),
     #[command(external_subcommand)]
     Other(Vec<String>),
 }

@@ -151,7 +151,7 @@ pub(crate) async fn run(globals: &Globals, command: CtlCommand) -> Result<Comman
         }
         CtlCommand::Rebalance { operation } => placement::rebalance(globals, &operation).await,
         CtlCommand::TransferLeader(args) => member::transfer_leader::run(globals, args).await,
-        CtlCommand::Migrate(args) => migrate::run(globals, args).await,
+        CtlCommand::Migrate(args) => migrate::run(globals, *args).await,
         CtlCommand::Other(words) => refuse(&words),
     }
 }

@@ -36,8 +36,9 @@ use dm_shard::LockView;
 
 pub(crate) use self::results::is_proven;
 pub use self::{
-    data::{Data, Effort, check},
+    data::{Data, check},
     drain::{Drain, Uncompared},
+    goal::Effort,
     inheritance::inheritance,
     lag::wait_until_applied,
     problem::{loses_rows, outlasts_validation},

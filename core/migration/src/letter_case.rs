@@ -56,7 +56,8 @@ impl Patterns {
                 return false;
             };
             twins.iter().filter(|(of, _)| of == part).any(|(_, group)| {
-                (1..group.len()).contains(&group.iter().filter(|it| wildcard.matches(it)).count())
+                let matched = group.iter().filter(|name| wildcard.matches(name));
+                (1..group.len()).contains(&matched.count())
             })
         };
         self.texts().into_iter().filter(separates).collect()

@@ -26,9 +26,9 @@ use crate::record::{
 pub const MAX_DIFFERENCES: usize = 10_000;
 /// A table is stuck once so many of its scans in a row were interrupted.
 const MAX_INTERRUPTIONS: usize = 3;
-/// An event advances [`TableStatus::explained_until`] by the time for which the table has been busy,
-/// within these limits. So a busy table's record is saved once a minute, and the event of a quiet
-/// one hides no later unlogged write.
+/// An event advances [`TableStatus::explained_until`] by the time for which the table has been
+/// busy, within these limits. So a busy table's record is saved once a minute, and the event of a
+/// quiet one hides no later unlogged write.
 const MIN_COVER_MS: i64 = 1_000;
 const MAX_COVER_MS: i64 = 60_000;
 

@@ -460,7 +460,7 @@ fn routed_databases(task: &Coverage, rule: &route::Rule, source: &Catalog) -> Re
     let names =
         names.ok_or_else(|| NotInvertible::OpenRoute { pattern: rule.schema_pattern.clone() })?;
     let spelled = |name: String| {
-        let in_any_case = || source.databases.iter().find(|it| matcher.is_same(it, &name));
+        let in_any_case = || source.databases.iter().find(|known| matcher.is_same(known, &name));
         source.databases.get(&name).or_else(in_any_case).cloned().unwrap_or(name)
     };
 

@@ -29,7 +29,7 @@ use crate::{
         TaskStatus,
         columns::ChangedColumns,
         copies::Copies,
-        goal::{Goal, Proof, not_validated},
+        goal::{Effort, Goal, Proof, not_validated},
         lag,
         membership::{self, Departed},
         problem::{ProofProblem, list},
@@ -44,16 +44,6 @@ const STORED_MAX_WAIT: Duration = Duration::from_secs(2);
 /// such tables outside their transaction, so DM's own cannot be distinguished from another
 /// writer's.
 const NON_TRANSACTIONAL: [&str; 3] = ["\n) ENGINE=MyISAM", "\n) ENGINE=Aria", "\n) ENGINE=MEMORY"];
-
-/// How far [`check`] goes for a result.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Effort {
-    /// Reads what validation has stored, and waits two seconds at most.
-    Stored,
-    /// Waits until all tables have a current result. [`keep_urgent`](crate::proof::keep_urgent)
-    /// must run beside it.
-    Compare,
-}
 
 /// The outcome of [`check`].
 #[derive(Debug)]

@@ -44,6 +44,16 @@ pub(crate) struct Proof {
     pub(crate) has_leftovers: bool,
 }
 
+/// How far [`check`](crate::proof::check) goes for a result.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Effort {
+    /// Reads what validation has stored, and waits two seconds at most.
+    Stored,
+    /// Waits until all tables have a current result. [`keep_urgent`](crate::proof::keep_urgent)
+    /// must run beside it.
+    Compare,
+}
+
 /// What a wait demands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Goal {

@@ -22,8 +22,8 @@ pub(super) use self::findings::{add_notes, announcement, findings};
 use crate::{
     Failure, Inventory, Migration, Result,
     proof::{
-        Effort, TaskStatus,
-        goal::Proof,
+        TaskStatus,
+        goal::{Effort, Proof},
         problem::list,
         results::{self, Records},
         validator::Validator,

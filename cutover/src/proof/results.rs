@@ -115,7 +115,9 @@ pub(crate) async fn read(
         pending.extend(is_pending.then(|| compared.table.clone()));
         if compared.result() != TableResult::NotCompared {
             let scan = scan_before_cascade(table, &records);
-            compared.notes.extend(scan.map(|it| format!("{CASCADE_NOTE} ({})", last_compared(it))));
+            compared
+                .notes
+                .extend(scan.map(|time| format!("{CASCADE_NOTE} ({})", last_compared(time))));
         }
         compared.notes.sort();
         compared.notes.dedup();

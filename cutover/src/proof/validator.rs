@@ -120,8 +120,8 @@ impl Validator {
         })
     }
 
-    /// Whether a cutover keeps the stored results of the tables. In another mode, or after a request
-    /// for a new pass, it has all of them scanned anyway.
+    /// Whether a cutover keeps the stored results of the tables. In another mode, or after a
+    /// request for a new pass, it has all of them scanned anyway.
     pub(crate) fn keeps_results(&self) -> bool {
         self.status.mode == Mode::Full && self.status.min_pass >= self.min_pass
     }

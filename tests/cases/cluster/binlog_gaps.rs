@@ -153,7 +153,7 @@ async fn only_a_row_since_the_start_counts(kind: ServerKind, session: &str) -> R
     let unproven = async |server: &Server| {
         let mut inspector = Inspector::connect(&server.config()).await?;
         let problems = unlogged::find(&mut inspector, &["app", "crm"].into()).await?;
-        anyhow::Ok(problems.iter().flat_map(|it| it.databases().clone()).collect::<Vec<_>>())
+        anyhow::Ok(problems.iter().flat_map(|found| found.databases().clone()).collect::<Vec<_>>())
     };
     ensure!(unproven(&server).await? == ["app", "crm"]);
 

@@ -107,7 +107,7 @@ async fn stops(run: Run, code: u32) -> Result<String> {
 async fn same(pair: &Pair, excluded: &str) -> Result<()> {
     let mut tables = contents::tables(&pair.source, "app").await?;
     tables.retain(|table| table != excluded);
-    let folded = |names: &[String]| names.iter().map(|it| it.to_lowercase()).collect();
+    let folded = |names: &[String]| names.iter().map(|name| name.to_lowercase()).collect();
     let [there, here]: [BTreeSet<String>; 2] =
         [folded(&tables), folded(&contents::tables(&pair.target, "app").await?)];
     ensure!(there == here, "the source has {there:?}, and the target {here:?}");
@@ -254,7 +254,7 @@ fn makes_twins(tables: &[String], sql: &str) -> bool {
     let mut tables: Vec<&str> = tables.iter().map(String::as_str).collect();
     let mut takes = |old: &str, new| {
         tables.retain(|table| *table != old);
-        let has_twin = tables.iter().any(|it| *it != new && NameRule::MySql.same(it, new));
+        let has_twin = tables.iter().any(|other| *other != new && NameRule::MySql.same(other, new));
         tables.push(new);
         has_twin
     };

@@ -111,7 +111,7 @@ impl Round<'_> {
 
         // No row is copied yet, so any earlier plan is replaced by one for all tables of the view.
         if self.kind == RoundKind::First && !chunk_map.has_copied_rows() {
-            self.refuse_twins(view)?;
+            refuse_twins(view, NameRule::of(&self.ownership.takeover.facts))?;
             let from = &mut view.readers[0];
             let sources = source::schemas(from, &self.ownership.rules).await?;
             let schemas = view
@@ -207,7 +207,7 @@ impl Round<'_> {
         } else if !gone.is_empty() {
             // Without a binlog, a missing table may have been renamed to any name that has no plan.
             // So all new tables are copied.
-            self.refuse_twins(view)?;
+            refuse_twins(view, NameRule::of(&self.ownership.takeover.facts))?;
             let new = view.table_defs.keys().filter(|it| chunk_map.chunks(it).next().is_none());
             again.extend(new.clone().cloned());
             ready.extend(new.cloned());
@@ -228,21 +228,6 @@ impl Round<'_> {
         ready.retain(|it| !self.chunk_map().must_begin_again(it));
 
         Ok(ready)
-    }
-
-    /// Fails if two tables of the view would be one in the target. One of them may be newer than
-    /// the precheck.
-    fn refuse_twins(&self, view: &View) -> Result<(), EarlyEnd> {
-        let by_target: BTreeMap<&TableName, &TableName> =
-            view.tables.iter().map(|(name, routed)| (&routed.target.table, name)).collect();
-        let names = NameRule::of(&self.ownership.takeover.facts);
-
-        let first = names.twins(by_target.keys().copied()).next();
-        let mut twins = first.into_iter().flatten().map(|target| by_target[target].clone());
-        match twins.next().zip(twins.next()) {
-            Some((table, twin)) => Err(Twins::Tables(table, twin).to_report().into()),
-            None => Ok(()),
-        }
     }
 
     /// Determines from foreign keys and binlog filters in which order the tables are copied, and
@@ -722,4 +707,18 @@ fn ends_of_dropped_shards(
     });
 
     rows.map(|row| table_def::put(&ownership.target, &row)).collect()
+}
+
+/// Fails if two tables of the view would be one in the target. One of them may be newer than the
+/// precheck.
+fn refuse_twins(view: &View, names: NameRule) -> Result<(), EarlyEnd> {
+    let by_target: BTreeMap<&TableName, &TableName> =
+        view.tables.iter().map(|(name, routed)| (&routed.target.table, name)).collect();
+
+    let first = names.twins(by_target.keys().copied()).next();
+    let mut twins = first.into_iter().flatten().map(|target| by_target[target].clone());
+    match twins.next().zip(twins.next()) {
+        Some((table, twin)) => Err(Twins::Tables(table, twin).to_report().into()),
+        None => Ok(()),
+    }
 }

@@ -103,7 +103,7 @@ mod tests {
             views: unrouted(&[("a", "U"), ("a", "v")]),
         };
         let severities =
-            |names| objects.findings(names).iter().map(|it| it.severity).collect::<Vec<_>>();
+            |names| objects.findings(names).iter().map(|found| found.severity).collect::<Vec<_>>();
 
         assert_eq!(severities(NameRule::Exact), []);
         assert_eq!(severities(NameRule::MySql), [Fail, Fail, Warn]);

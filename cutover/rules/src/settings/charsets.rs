@@ -155,7 +155,7 @@ mod tests {
             ("ascii_general_ci", "utf8mb4_general_ci"),
         ];
         let collations = collations.map(|(from, to)| (from.to_owned(), to.to_owned())).into();
-        assert_eq!(Vec::from_iter(converted(&collations)), ["latin1", "utf16"]);
+        assert_eq!(converted(&collations), ["latin1", "utf16"].map(String::from).into());
     }
 
     #[test]

@@ -17,8 +17,8 @@ use tokio::time::{Instant, sleep};
 use crate::{
     Inventory, Migration, Result, Source, TargetTable,
     proof::{
-        Effort, TaskStatus, counters,
-        goal::{Goal, Proof},
+        TaskStatus, counters,
+        goal::{Effort, Goal, Proof},
         lag, results,
     },
 };

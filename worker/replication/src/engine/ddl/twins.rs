@@ -96,9 +96,9 @@ fn of_new_schema(lookup: &ExistenceLookup<'_>, schema: &str) -> Option<Clash> {
     tables.retain(|routed| routed.source.schema != schema);
 
     let with_table = tables.iter().find(|routed| schemas.may_exist(&routed.source));
-    let known = with_table
-        .map(|routed| routed.source.schema.as_str())
-        .or_else(|| schemas.table_defs.schemas().find(|it| lookup.are_twin_schemas(schema, it)));
+    let known = with_table.map(|routed| routed.source.schema.as_str()).or_else(|| {
+        schemas.table_defs.schemas().find(|other| lookup.are_twin_schemas(schema, other))
+    });
 
     known.map(clash).or_else(|| {
         let presumed = tables.first()?;

@@ -167,7 +167,8 @@ fn the_list_has_the_tables_of_the_start() {
 
 #[test]
 fn a_table_that_may_exist_counts_only_if_its_target_does() {
-    let config = config(Shape::MariaDb);
+    let mut config = config(Shape::MariaDb);
+    config.target_names = dm_model::NameRule::TiDb;
     let now = Some(NAMES.into());
     let history = [
         Event::Create("IF NOT EXISTS", "a"),
