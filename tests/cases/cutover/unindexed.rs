@@ -46,10 +46,10 @@ async fn the_last_changes_of_a_large_table_are_counted_and_never_count_as_proven
     let long = outage(env, "cutover rehearse app --compare-unindexed", writes).await?;
     ensure!(long.n_examined > N_ROWS && long.warning.is_none(), "{long:?}");
 
-    // Replication does not find the row, so the outage scans the table.
-    change_target(env, "DELETE FROM app.journal WHERE n = 1").await?;
-    let delete = "DELETE FROM journal WHERE n = 1 LIMIT 1";
-    let diverged = outage(env, "cutover rehearse app", delete).await?;
+    // Replication does not find the row, so the outage scans the table. The target loses the row
+    // only after the scans that precede the write block.
+    let delete = "DELETE FROM app.journal WHERE n = 1 LIMIT 1";
+    let diverged = outage_with_damage(env, "cutover rehearse app", delete, delete).await?;
     ensure!(diverged.n_examined > N_ROWS, "{diverged:?}");
 
     env.maria.execute_as_root(&["SET GLOBAL log_output = 'TABLE', GLOBAL general_log = 1"]).await?;
@@ -93,9 +93,24 @@ async fn start() -> Result<Environment> {
 
 /// Runs the command `line`. The application makes `writes` just before the write block.
 async fn outage(env: &Environment, line: &str, writes: &str) -> Result<Outage> {
-    let client = format!("mariadb --no-defaults -N -h127.0.0.1 -P{}", env.maria.port());
-    let count = format!("{client} -uroot -e \"SHOW GLOBAL STATUS LIKE 'Handler_read_rnd_next'\"");
-    let pause = format!("--pause-command={count} > before && {client} -uapp -px app -e '{writes}'");
+    outage_with_damage(env, line, "DO 0", writes).await
+}
+
+/// As [`outage`]. Before the `writes`, the target runs `damage` without logging it.
+async fn outage_with_damage(
+    env: &Environment,
+    line: &str,
+    damage: &str,
+    writes: &str,
+) -> Result<Outage> {
+    let client = |port| format!("mariadb --no-defaults -N -h127.0.0.1 -P{port}");
+    let source = client(env.maria.port());
+    let target = client(env.target.port());
+    let count = format!("{source} -uroot -e \"SHOW GLOBAL STATUS LIKE 'Handler_read_rnd_next'\"");
+    let pause = format!(
+        "--pause-command={target} -uroot -e 'SET sql_log_bin = 0; {damage}' && {count} > before \
+         && {source} -uapp -px app -e '{writes}'"
+    );
     let resume = format!("--resume-command={count} > after");
 
     let words: Vec<&str> =
