@@ -75,11 +75,12 @@ async fn ids_in_tidb_follow_the_sources_and_return_with_a_rollback() -> Result<(
     let report = env.json("cutover app --dry-run --recompare --timeout 80s").await?.to_string();
     ensure!(report.contains("range of IDs for `app`.`existing`, so"), "{report}");
     ensure!(
-        report.contains("can overflow the AUTO_INCREMENT column of `app`.`tiny`\""),
+        report.contains("can overflow the AUTO_INCREMENT column of `app`.`tiny`, so"),
         "{report}"
     );
 
-    env.cutover(&format!("app {ACCEPTED} --watch 1ms"), &[]).await?;
+    // Both findings belong to the item Schema.
+    env.cutover(&format!("app {ACCEPTED},schema --watch 1ms"), &[]).await?;
 
     for (name, _) in tables {
         env.target.execute(&[&format!("INSERT INTO app.{name} VALUES (NULL), (NULL)")]).await?;
