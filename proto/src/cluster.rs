@@ -32,6 +32,10 @@ words! {
         Done = "done",
         Failed = "failed",
         Denied = "denied",
+        /// The checklist has blocked a cutover or rollback.
+        Refused = "refused",
+        /// A cutover or rollback has ended before its commit point.
+        Undone = "undone",
     }
 }
 

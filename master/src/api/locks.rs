@@ -129,6 +129,7 @@ fn message(
         waits_for: lock.reason.clone(),
         arrived: lock.arrived.iter().map(ToString::to_string).collect(),
         missing,
+        reversal: None,
     }
 }
 

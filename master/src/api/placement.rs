@@ -186,11 +186,13 @@ pub(super) fn why(context: &Context, read: &StateView) -> pb::ListPlacement {
                 worker: worker.name.to_string(),
                 sources: i64::try_from(n_sources).unwrap_or(i64::MAX),
                 why: worker_reason(state, &view, &worker.name, leading, is_on, wait),
+                if_drained: None,
             }
         })
         .collect();
 
-    pb::ListPlacement { rebalance: if is_on { "on" } else { "off" }.to_owned(), sources, workers }
+    let rebalance = if is_on { "on" } else { "off" }.to_owned();
+    pb::ListPlacement { rebalance, sources, workers, no_room: None }
 }
 
 fn source_reason(

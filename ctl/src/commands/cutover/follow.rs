@@ -103,6 +103,7 @@ async fn poll(mut link: Link<'_>, tx: &watch::Sender<CutoverStatus>, role: Role)
             attends,
             after_version: status.version,
             with_files: false,
+            script: None,
         };
 
         status = link.follow(request).await?;

@@ -57,7 +57,7 @@ fn row(frame: &Frame, record: &pb::AuditRecord) -> Markup {
     let tone = match record.outcome() {
         Some(AuditOutcome::Done) => Tone::Good,
         Some(AuditOutcome::Started) => Tone::Busy,
-        Some(AuditOutcome::Denied) => Tone::Warn,
+        Some(AuditOutcome::Denied | AuditOutcome::Refused | AuditOutcome::Undone) => Tone::Warn,
         Some(AuditOutcome::Failed) | None => Tone::Bad,
     };
 
