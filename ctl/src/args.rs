@@ -670,7 +670,16 @@ pub(crate) enum TableSubcommand {
     Resume(TableArgs),
     /// Replaces a table's rows in the target by a new copy, then replicates it
     #[command(after_help = "Examples:\n  dmctl table copy shop shop.orders --dry-run")]
-    Copy(TableArgs),
+    Copy(TableCopyArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct TableCopyArgs {
+    #[command(flatten)]
+    pub(crate) table: TableArgs,
+    /// In a reverse task, consent to losing the rows that the command has shown
+    #[arg(long, value_name = "ID", value_delimiter = ',')]
+    pub(crate) lose: Vec<String>,
 }
 
 #[derive(Debug, Args)]

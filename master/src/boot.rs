@@ -48,7 +48,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{info, warn};
 
 use crate::{
-    api::task::origins,
+    api::{task::origins, validation::finished_copies},
     authorization::guard::{self, Port},
     cluster::Cluster,
     context::{
@@ -59,7 +59,7 @@ use crate::{
     },
     cutover,
     error::Error,
-    grpc, http,
+    forward, grpc, http,
     leader::{self, evict, webhook::Webhook},
     metrics::MasterMetrics,
 };
@@ -266,6 +266,12 @@ impl RunningMaster {
             duties.spawn("cutovers", cutover::supervise(context.clone(), stop_duties.clone()));
         }
 
+        {
+            let _entered = lanes.runtime(Lane::Commands).enter();
+            let results = finished_copies::supervise(context.clone(), stop_duties.clone());
+            duties.spawn("finished-copies", results);
+        }
+
         duties.spawn(
             "leader",
             leader::supervise(context.clone(), options.webhook.clone(), stop_duties.clone()),
@@ -414,7 +420,10 @@ fn start_server(
     options: &BootOptions,
 ) -> (tokio::task::JoinHandle<()>, Shutdown) {
     let tls = options.tls.clone();
-    let router = grpc::routes(context).merge(monitoring).fallback(grpc::nobody_answers);
+    let router = grpc::routes(context)
+        .merge(forward::greeting(context))
+        .merge(monitoring)
+        .fallback(grpc::nobody_answers);
     let router = if options.openapi {
         // The console starts a task that refreshes its status.
         let _entered = context.lanes.runtime(Lane::Ordinary).enter();

@@ -23,6 +23,21 @@ words! {
 }
 
 words! {
+    /// What is known of writes to the former primary after the commit point.
+    LateWrites {
+        /// None so far.
+        Watching = "watching",
+        NoneSeen = "none-seen",
+        /// The former primary could not be watched to the end.
+        Unknown = "unknown",
+        /// The primary lacks such a write.
+        Found = "found",
+        /// There was one, but the application has moved back to that server since.
+        Obsolete = "obsolete",
+    }
+}
+
+words! {
     /// How far a step has come.
     StepState {
         /// The cutover has not entered the step yet.
@@ -92,6 +107,39 @@ pub enum CutoverState {
     Discarded(Direction),
 }
 
+/// The cutovers and rollbacks of one task that count now.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Moves<'a> {
+    /// The last one that has passed its commit point. It says which server is the primary.
+    pub decided: Option<&'a pb::CutoverStatus>,
+    /// A later one, which is running, was refused, or was undone.
+    pub attempt: Option<&'a pb::CutoverStatus>,
+}
+
+impl<'a> Moves<'a> {
+    /// Selects them from what `ListCutovers` has returned for one task.
+    pub fn of(listed: impl IntoIterator<Item = &'a pb::CutoverStatus>) -> Self {
+        let mut moves = Self::default();
+        for status in listed {
+            moves = if status.decides_primary {
+                Self { decided: Some(status), attempt: None }
+            } else {
+                Self { attempt: Some(status), ..moves }
+            };
+        }
+
+        moves
+    }
+
+    /// The one whose state is that of the migration: an attempt only while its outcome is open, or
+    /// if none has passed its commit point.
+    pub fn current(self) -> Option<&'a pb::CutoverStatus> {
+        let is_open =
+            |it: &&pb::CutoverStatus| it.needs_decision || it.stage() != pb::CutoverStage::Undone;
+        self.attempt.filter(is_open).or(self.decided).or(self.attempt)
+    }
+}
+
 impl CutoverState {
     /// Whether the record is that of a cutover or of a rollback.
     pub fn direction(self) -> Direction {
@@ -140,6 +188,11 @@ impl pb::CutoverStatus {
         let items = self.checklist.iter().flat_map(|checklist| &checklist.items);
         let mut findings = items.flat_map(|item| &item.findings).chain(&self.findings);
         findings.any(|finding| CODES.contains(&finding.code))
+    }
+
+    /// `None` before the former primary is watched.
+    pub fn late_writes(&self) -> Option<LateWrites> {
+        LateWrites::parse(&self.late_writes)
     }
 
     /// `None` unless the cutover is being undone, or has been.

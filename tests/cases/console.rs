@@ -3,6 +3,9 @@
 mod actions;
 pub(crate) mod client;
 mod fixture;
+mod links;
 mod outages;
 mod roles;
+mod second_thoughts;
+mod standing;
 mod statements;

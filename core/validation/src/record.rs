@@ -5,6 +5,7 @@ mod cascade;
 mod column_change;
 mod difference;
 mod leftovers;
+mod loss;
 mod postponed;
 mod repair_request;
 mod rescan;
@@ -18,6 +19,7 @@ pub use self::{
     column_change::ColumnChange,
     difference::{Cell, Difference, DifferenceKind, DifferenceState, RowKey, StoredDifference},
     leftovers::{LEFTOVER_WARNING, LeftoverSummary, Leftovers, Omissions},
+    loss::Loss,
     postponed::Postponed,
     repair_request::{Deletable, RepairRequest, RepairState, Requester},
     rescan::Rescan,

@@ -143,6 +143,9 @@ pub(crate) struct RepairArgs {
     /// TRUNCATE has left rows; as schema.table, with wildcards
     #[arg(long, value_name = "TABLES", value_delimiter = ',', conflicts_with_all = ["all", "ids"])]
     pub(crate) delete_leftovers: Vec<String>,
+    /// In a reverse task, consent to deleting or overwriting the rows that the command has shown
+    #[arg(long, value_name = "ID", value_delimiter = ',')]
+    pub(crate) lose: Vec<String>,
     /// Show the key, action and columns of each repair, and change nothing
     #[arg(long)]
     pub(crate) dry_run: bool,

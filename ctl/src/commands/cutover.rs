@@ -10,6 +10,7 @@
 //! and resume the application's connections. A cutover's *files* are its SQL scripts and its
 //! validation report, which dmctl writes into `--script-dir`.
 
+mod committed;
 mod follow;
 mod link;
 pub(super) mod prepare;
@@ -39,11 +40,12 @@ use dm_proto::{
 use dm_traffic::Commands;
 use tokio::time::sleep;
 
-pub(super) use self::{link::list, progress::activity};
 use self::{
+    committed::Interest,
     link::{Link, Refused},
     progress::say,
 };
+pub(super) use self::{link::list, progress::activity};
 use super::{CommandOutput, Reported};
 use crate::{
     app::Globals,
@@ -73,6 +75,8 @@ enum Detail {
     /// A few lines, if the state allows that.
     Brief,
     Full,
+    /// Also the last committed cutover, if this one is a later attempt.
+    Migration,
 }
 
 pub(super) async fn run(globals: &Globals, mut args: Box<CutoverArgs>) -> Result<CommandOutput> {
@@ -152,7 +156,7 @@ impl<'a> Invocation<'a> {
                         && !has_lasting_finding(status)
                         && !status.is_reverse_broken()
                 };
-                return self.report_with(last, is_healthy, Detail::Full).await;
+                return self.report_with(last, is_healthy, Detail::Migration).await;
             }
             Some(Verb::Abort(_)) => CutoverOp::AbortCutover,
             Some(Verb::Continue(_)) => CutoverOp::ContinueCutover,
@@ -345,7 +349,7 @@ impl<'a> Invocation<'a> {
         is_success: fn(&CutoverStatus) -> bool,
         detail: Detail,
     ) -> Result<CommandOutput> {
-        let mut response = match self.link.with_files().await {
+        let mut response = match self.link.with_files(0).await {
             Ok(response) if response.cutover.as_ref().is_some_and(|it| it.id == status.id) => {
                 response
             }
@@ -378,8 +382,23 @@ impl<'a> Invocation<'a> {
 
         let page = Page::new(self.globals.dmctl(), &status.task);
         let brief = if detail == Detail::Brief { page.brief(&status, &paths) } else { None };
-        let page = brief.unwrap_or_else(|| page.report(&status, &response.commands, &paths));
+        let mut page = brief.unwrap_or_else(|| page.report(&status, &response.commands, &paths));
         (response.result, response.msg) = (is_success(&status), status.summary.clone());
+
+        let interest =
+            if detail == Detail::Migration { Interest::Migration } else { Interest::Attempt };
+        match self.committed_before(&status, &response, interest).await {
+            Ok(None) => {}
+            Ok(Some(committed)) => {
+                if interest == Interest::Migration && !is_success(&committed.status) {
+                    (response.result, response.msg) = (false, committed.status.summary.clone());
+                }
+                page = view::layout::page([committed.text, page]);
+                response.committed = Some(committed.status);
+            }
+            Err(error) if interest == Interest::Migration => return Err(error),
+            Err(error) => say(&format!("Warning: cannot look for late writes: {error:#}")),
+        }
         response.cutover = Some(status);
 
         let json = CommandOutput::json(&response, "pb.CutoverResponse", response.result)?;

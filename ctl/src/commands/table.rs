@@ -4,13 +4,19 @@ use anyhow::Result;
 use dm_proto::pb::{OperateTableRequest, TableOp};
 
 use super::{CommandOutput, ask_idempotent};
-use crate::{app::Globals, args::TableSubcommand, client::retry, files, view::outcome};
+use crate::{
+    app::Globals,
+    args::TableSubcommand,
+    client::retry,
+    files,
+    view::{outcome, validation},
+};
 
 pub(super) async fn run(globals: &Globals, command: TableSubcommand) -> Result<CommandOutput> {
-    let (op, args) = match command {
-        TableSubcommand::Suspend(args) => (TableOp::SuspendTable, args),
-        TableSubcommand::Resume(args) => (TableOp::ResumeTable, args),
-        TableSubcommand::Copy(args) => (TableOp::CopyTable, args),
+    let (op, args, lose) = match command {
+        TableSubcommand::Suspend(args) => (TableOp::SuspendTable, args, Vec::new()),
+        TableSubcommand::Resume(args) => (TableOp::ResumeTable, args, Vec::new()),
+        TableSubcommand::Copy(args) => (TableOp::CopyTable, args.table, args.lose),
     };
 
     let request = OperateTableRequest {
@@ -20,6 +26,7 @@ pub(super) async fn run(globals: &Globals, command: TableSubcommand) -> Result<C
         table: args.table,
         dry_run: args.dry_run,
         request_id: retry::request_id(),
+        lose,
     };
 
     let response = ask_idempotent(globals, request, async |master, request| {
@@ -35,6 +42,11 @@ pub(super) async fn run(globals: &Globals, command: TableSubcommand) -> Result<C
     let json = CommandOutput::json(&response, "pb.OperateTableResponse", response.result)?;
 
     Ok(json.or_view(globals, || {
-        outcome::per_source(response.result, &response.msg, &response.sources, done)
+        let outcome = outcome::per_source(response.result, &response.msg, &response.sources, done);
+        if response.result && !args.dry_run {
+            return outcome;
+        }
+
+        validation::with_loss(response.loss.as_ref(), response.result, outcome)
     }))
 }

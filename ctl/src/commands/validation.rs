@@ -181,6 +181,7 @@ async fn repair(globals: &Globals, args: RepairArgs) -> Result<CommandOutput> {
         all: args.all || (args.dry_run && args.ids.is_empty()),
         ids: args.ids,
         delete_leftovers: args.delete_leftovers,
+        lose: args.lose,
         dry_run: args.dry_run,
     };
 

@@ -118,6 +118,18 @@ impl Page {
         ])
     }
 
+    /// The report of the last committed cutover, and the heading for that of a later attempt.
+    pub(crate) fn before_attempt(&self, committed: &CutoverStatus, paths: &[String]) -> String {
+        let heading = bold("A later attempt, which has not moved the application:");
+        page([self.report(committed, &[], paths), heading])
+    }
+
+    /// What the primary lacks since the `committed` cutover.
+    pub(crate) fn late_writes(&self, committed: &CutoverStatus) -> String {
+        let findings = committed.findings.iter().filter(|finding| finding.blocks());
+        section("Since the application has moved", findings.map(|it| self.finding(2, it)))
+    }
+
     fn checklist(&self, items: &[CutoverItem]) -> String {
         section(
             &format!("Checklist of task {}", self.task),

@@ -68,7 +68,7 @@ pub(crate) fn wrap(text: &str, width: usize) -> Vec<String> {
 
 /// The parts that are not empty, with empty lines between them. Control characters are escaped,
 /// because names and messages from a server must not control the terminal.
-pub(super) fn page(parts: impl IntoIterator<Item = String>) -> String {
+pub(crate) fn page(parts: impl IntoIterator<Item = String>) -> String {
     let text = parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n\n");
     escape_controls(&text, &["\n", "\t", "\x1b[0m", "\x1b[1m", "\x1b[31m", "\x1b[32m", "\x1b[33m"])
 }

@@ -179,7 +179,7 @@ pub(crate) fn repairs(
     response: &pb::RepairValidationResponse,
 ) -> String {
     if !response.result {
-        return error::failure(&response.msg);
+        return with_loss(response.loss.as_ref(), response.result, error::failure(&response.msg));
     }
 
     let task = shell_word(&request.task_name);
@@ -213,7 +213,7 @@ pub(crate) fn repairs(
     } else if !deletes && response.repairs.is_empty() {
         "There are no single rows to repair.".to_owned()
     } else if request.dry_run {
-        DRY_RUN.to_owned()
+        with_loss(response.loss.as_ref(), response.result, DRY_RUN.to_owned())
     } else {
         format!(
             "Repairs requested. They run while the task replicates. Check with: \
@@ -230,6 +230,27 @@ pub(crate) fn repairs(
         outcome,
         list("Tables that need a new copy", copies),
     ])
+}
+
+/// The rows that a request would destroy in a former primary, followed by its `outcome`. After a
+/// dry run, which `has_succeeded`, no error has the command that gives the consent.
+pub(crate) fn with_loss(
+    loss: Option<&pb::RowLoss>,
+    has_succeeded: bool,
+    outcome: String,
+) -> String {
+    let Some(loss) = loss else { return outcome };
+    let rows =
+        loss.rows.iter().map(|it| [&it.table, &it.key, &it.action, &it.values].map(one_line));
+    let consent = format!("To accept that loss, run:\n{}", one_line(&loss.command));
+
+    let parts = [
+        notable(one_line(&loss.warning)),
+        table(["TARGET TABLE", "KEY", "ACTION", "LOST VALUES"], rows),
+        loss.note.clone(),
+        outcome,
+    ];
+    page(parts.into_iter().chain(has_succeeded.then_some(consent)))
 }
 
 pub(super) fn finding(difference: &pb::ValidationError) -> String {

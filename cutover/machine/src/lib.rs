@@ -42,6 +42,7 @@ mod cutover;
 mod decide;
 mod event;
 mod holds;
+mod late_writes;
 pub mod options;
 pub mod plan;
 mod progress;
@@ -55,6 +56,7 @@ pub use self::{
     cutover::{CommitPoint, Cutover, Holds, Stage},
     decide::{GRACE_MS, Next, View},
     event::{Discard, Event, EventRefusal, Secret},
+    late_writes::LateWrites,
     options::Options,
     progress::Needed,
     step::Step,

@@ -162,8 +162,7 @@ impl Coded for BlockProblem {
                  from the reported position (TiDB: look the digest up in \
                  `cluster_statements_summary_history`), \
                  and copy the missing changes to the current primary. \
-                 Do that before any `validation repair`, which would delete or overwrite these \
-                 rows in the former primary.",
+                 A `validation repair` would delete or overwrite these rows instead.",
             ),
             Self::Unseen { .. } => (
                 62605,

@@ -2,7 +2,7 @@
 //! code, so they must not change.
 
 use dm_model::SourceId;
-use dm_proto::pb::TransferLeaderResponse;
+use dm_proto::pb::{RowLoss, TransferLeaderResponse};
 
 use crate::error::{Error, ErrorKind};
 
@@ -47,6 +47,9 @@ pub(crate) enum ApiError {
     /// task starts.
     #[error("{}", Error::PlanNotShown)]
     PlanNotConfirmed { plan: String },
+    /// The request would destroy the rows of `loss`, and lacks the consent to that.
+    #[error("{report}")]
+    LossNotConfirmed { report: String, loss: Box<RowLoss> },
     /// `transfer-leader` has moved the leadership, but its checks of the new leader (the failover
     /// *drill*) have failed. `transfer` has their report.
     #[error("{reason}")]
@@ -73,6 +76,7 @@ impl ApiError {
             | Self::NotDdlError
             | Self::SplitsLock { .. }
             | Self::PrecheckFailed { .. }
+            | Self::LossNotConfirmed { .. }
             | Self::PlanNotConfirmed { .. } => ErrorKind::Conflict,
             Self::MemberStarting { .. }
             | Self::MemberUnreachable { .. }

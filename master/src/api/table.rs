@@ -8,7 +8,7 @@ pub(crate) mod refused_rows;
 use std::collections::BTreeSet;
 
 use dm_model::{SubtaskId, TableName, TaskName};
-use dm_proto::pb::{DetachedState, OperateTableRequest, TableOp};
+use dm_proto::pb::{DetachedState, OperateTableRequest, RowLoss, TableOp};
 use dm_state::{
     State,
     record::{TableAction, TableCommand},
@@ -23,6 +23,7 @@ use super::{
         shared_tables::{SharedTables, target_of},
         table_commands::{is_pending, resume_after_error, store_once},
     },
+    validation::consent,
     wait,
 };
 use crate::{
@@ -46,11 +47,12 @@ struct NamedTable {
     is_gone: bool,
 }
 
+/// Also returns what a copy destroys in a reverse task.
 pub(crate) async fn operate(
     context: &Context,
     leading: &LeaderState,
     request: OperateTableRequest,
-) -> Result<PerSource, ApiError> {
+) -> Result<(PerSource, Option<RowLoss>), ApiError> {
     let (action, effect) = match request.op() {
         TableOp::SuspendTable => (TableAction::Suspend, "stops, and all other tables go on"),
         TableOp::ResumeTable => (TableAction::Resume, "goes on where it has stopped"),
@@ -119,7 +121,14 @@ pub(crate) async fn operate(
         .into());
     }
 
+    let mut loss = None;
+    if action == TableAction::Copy && !found.is_empty() && consent::is_needed(&state, &task) {
+        let tables: Vec<_> = found.iter().map(|(id, command)| (*id, &command.table)).collect();
+        loss = Some(Box::pin(consent::of_table_copy(context, leading, &request, &tables)).await?);
+    }
+
     if !request.dry_run {
+        consent::require(loss.as_ref(), &request.lose)?;
         for id in &stored {
             resume_after_error(leading, id).await?;
         }
@@ -141,7 +150,7 @@ pub(crate) async fn operate(
         .map(|id| wait::element(&state, id, Ok(format!("{} {effect}", request.table))));
     let note = if request.dry_run { "nothing was changed yet" } else { "" };
 
-    Ok(PerSource { note: note.to_owned(), sources: of_stored.chain(elements).collect() })
+    Ok((PerSource { note: note.to_owned(), sources: of_stored.chain(elements).collect() }, loss))
 }
 
 /// The table that `text` names on this source, if the action is possible for it.

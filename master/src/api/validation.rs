@@ -5,8 +5,10 @@
 //!
 //! A *validator* is the part of a subtask that compares its source with the target.
 
+pub(crate) mod consent;
 pub(crate) mod control;
 pub(crate) mod differences;
+pub(crate) mod finished_copies;
 mod leftovers;
 mod listing;
 mod records;

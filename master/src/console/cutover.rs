@@ -9,9 +9,14 @@ use axum::{
     response::{Html, Response},
 };
 use dm_cutover_machine::rollback::Method;
-use dm_proto::pb::{self, CutoverResponse, master_server::Master};
+use dm_model::{Revision, TaskName, shell_word};
+use dm_proto::{
+    cutover::Moves,
+    pb::{self, CutoverResponse, master_server::Master},
+};
+use dm_state::verdicts::Currency;
 use dm_web::{
-    action::Outcome,
+    action::{Outcome, verbs::cutover::CUTOVER_ID},
     page::task::cutover::{Details, report},
 };
 use tokio::time::timeout;
@@ -24,7 +29,7 @@ use crate::{authorization::Rpc, grpc::audit};
 /// for a leader.
 const COMMAND_WAIT: Duration = Duration::from_millis(600);
 
-/// The last cutover of `task`, or of every task if it is empty.
+/// The last cutover and rollback of `task`, or of every task if it is empty.
 pub(super) async fn list(
     visit: &ConsoleRequest,
     task: &str,
@@ -33,12 +38,16 @@ pub(super) async fn list(
     Ok(visit.api().list_cutovers(request).await?.into_inner().cutovers)
 }
 
-pub(super) async fn details(
-    visit: &ConsoleRequest,
-    task: &str,
-    last: Option<&pb::CutoverStatus>,
-) -> Details {
-    let mut details = Details { dry_run: visit.console.dry_runs.get(task), command: String::new() };
+pub(super) async fn details(visit: &ConsoleRequest, task: &TaskName, moves: Moves<'_>) -> Details {
+    let mut details = Details::default();
+    if let Some(dry_run) = visit.console.dry_runs.get(task.as_str()) {
+        let judged = Revision(dry_run.response.revision);
+        let currency = Currency::of(&visit.context().cluster.local(), task, judged);
+        details.is_dry_run_outdated = currency == Currency::Outdated;
+        details.dry_run = (currency != Currency::OfEarlierTask).then_some(dry_run);
+    }
+
+    let last = moves.current();
     let outstanding = last.and_then(|last| Some((&last.task, last.outstanding_commands.first()?)));
     if let Some((task, name)) = outstanding
         && visit.caller.may(Rpc::FollowCutover)
@@ -83,7 +92,7 @@ pub(super) async fn script(visit: ConsoleRequest) -> Response {
 }
 
 pub(super) async fn validation(visit: ConsoleRequest) -> Response {
-    let report = files(&visit)
+    let report = files(&visit, "")
         .await
         .and_then(|files| files.validation.ok_or_else(|| Failure::not_found("this report")));
     visit.respond(
@@ -101,7 +110,7 @@ async fn find_script(visit: &ConsoleRequest) -> Result<String, Failure> {
 
     let unknown = || Failure::not_found("this script");
     if !visit.url.params.has("dry-run") {
-        return find(&files(visit).await?.scripts).ok_or_else(unknown);
+        return find(&files(visit, name).await?.scripts).ok_or_else(unknown);
     }
 
     visit.caller.require(visit.context(), Rpc::CheckCutover)?;
@@ -116,7 +125,7 @@ async fn find_script(visit: &ConsoleRequest) -> Result<String, Failure> {
     audit::record_done(
         visit.context(),
         &visit.caller,
-        format!("download-script {task} {name}"),
+        format!("download-script {} {}", shell_word(task), shell_word(name)),
         task,
     )
     .await;
@@ -124,9 +133,16 @@ async fn find_script(visit: &ConsoleRequest) -> Result<String, Failure> {
     Ok(text)
 }
 
-async fn files(visit: &ConsoleRequest) -> Result<CutoverResponse, Failure> {
-    let task = visit.url.params.get("task").to_owned();
-    follow(visit, pb::FollowCutoverRequest { task, with_files: true, ..Default::default() }).await
+/// The validation report, and the script of this name. An empty name means no script.
+async fn files(visit: &ConsoleRequest, script: &str) -> Result<CutoverResponse, Failure> {
+    let request = pb::FollowCutoverRequest {
+        task: visit.url.params.get("task").to_owned(),
+        id: visit.url.params.get(CUTOVER_ID).parse().unwrap_or_default(),
+        with_files: true,
+        script: Some(script.to_owned()),
+        ..Default::default()
+    };
+    follow(visit, request).await
 }
 
 async fn follow(

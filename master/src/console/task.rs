@@ -9,7 +9,7 @@ use dm_cutover_rules::rollback_plan;
 use dm_model::TaskName;
 use dm_mysql::connector::background;
 use dm_proto::pb::{self, master_server::Master};
-use dm_state::State;
+use dm_state::{State, verdicts::Preparation};
 use dm_web::page::task::{self, Setup, Tab, TaskHistory, tables::Tables};
 
 use super::{cutover, failure::Failure, servers, visit::ConsoleRequest};
@@ -71,7 +71,7 @@ async fn tab(visit: &ConsoleRequest, task: &TaskName) -> Result<Tab, Failure> {
         "timeline" => Tab::Timeline(history(visit, task).await?),
         "cutover" => {
             let history = history(visit, task).await?;
-            let details = cutover::details(visit, name, history.cutover.as_deref()).await;
+            let details = cutover::details(visit, task, history.moves()).await;
             Tab::Cutover(history, details)
         }
         "tables" => {
@@ -178,8 +178,9 @@ fn dump_directories(task: &TaskConfig) -> String {
 
 async fn history(visit: &ConsoleRequest, task: &TaskName) -> Result<TaskHistory, Failure> {
     // A reverse task shows the cutover that has started it, which belongs to the forward task.
-    let moved =
-        reversed_task(&visit.context().cluster.local(), task).unwrap_or_else(|| task.clone());
+    let state = visit.context().cluster.local();
+    let moved = reversed_task(&state, task).unwrap_or_else(|| task.clone());
+    let is_prepared = Preparation::of(&state, task) == Some(Preparation::Complete);
     let task = task.as_str();
     let audit =
         pb::ListAuditRequest { task: task.into(), limit: MAX_COMMANDS, ..Default::default() };
@@ -192,14 +193,14 @@ async fn history(visit: &ConsoleRequest, task: &TaskName) -> Result<TaskHistory,
         visit.api().list_audit(visit.caller.request(audit)),
         cutover::list(visit, moved.as_str()),
     );
-    let cutover = cutovers?.pop().map(Box::new);
     let mirror = mirror?.into_inner().mirror.map(Box::new);
 
     Ok(TaskHistory {
         timeline: timeline?.into_inner(),
         commands: audit?.into_inner().records,
-        cutover,
+        cutovers: cutovers?,
         mirror,
+        is_prepared,
     })
 }
 

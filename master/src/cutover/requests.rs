@@ -31,6 +31,7 @@ use dm_state::{
     Command, Rejection, State,
     command::{BeginCutover, ForgetCutover},
     record::{CutoverRecord, SubtaskFiles},
+    standing::Standing,
 };
 use dm_validation::record::Urgency;
 use prost::Message;
@@ -157,10 +158,12 @@ pub(super) async fn dry_run(
         Some(naming_blockers(&migration, Box::pin(data(&status, &migration, Effort::Stored))).await)
     };
 
+    let revision = state.applied().0;
+    let judged = pb::CheckCutoverResponse { result: true, revision, ..Default::default() };
     let Some(data) = data else {
         let waiting_for = Some(progress.borrow().clone()).filter(|it| !it.is_empty());
         let waiting_for = waiting_for.unwrap_or_else(|| "the comparison".to_owned());
-        return Ok(pb::CheckCutoverResponse { result: true, waiting_for, ..Default::default() });
+        return Ok(pb::CheckCutoverResponse { waiting_for, ..judged });
     };
 
     let evaluation = Box::pin(evaluate(&status, &migration, data.map_err(failed)?));
@@ -168,7 +171,6 @@ pub(super) async fn dry_run(
     let checklist = evaluation.checklist.abridged(Audience::Operator);
 
     Ok(pb::CheckCutoverResponse {
-        result: true,
         checklist: Some(status::checklist(
             &checklist,
             &acceptances::command(&task, &migration.options),
@@ -180,7 +182,7 @@ pub(super) async fn dry_run(
             .into_iter()
             .map(|(name, text)| pb::CutoverScript { name, text })
             .collect(),
-        ..Default::default()
+        ..judged
     })
 }
 
@@ -247,7 +249,8 @@ pub(crate) async fn follow(
     let until = Instant::now() + FOLLOW_WAIT;
 
     // A deposed leader must not tell its client to run a command.
-    let found = find(&leading.read().await?, &request.task);
+    let find = |state: &State| find_shown(state, &request.task, request.id);
+    let found = find(&leading.read().await?);
     if request.with_files {
         // If there is a record, its status shows the conflict.
         let checked = outdated::check(context, leading, &request.task).await;
@@ -264,7 +267,7 @@ pub(crate) async fn follow(
 
     while Instant::now() < until && status::version(context, &record) == request.after_version {
         let _unchanged = timeout(FOLLOW_TICK, applied.changed()).await;
-        record = find(&leading.cluster.local(), &request.task)?;
+        record = find(&leading.cluster.local())?;
     }
 
     if request.with_files
@@ -273,7 +276,9 @@ pub(crate) async fn follow(
         Box::pin(revocable::probe_target(context, &Prober::new(context), forward)).await;
     }
 
-    let mut response = answer(context, leading, &request.task)?;
+    let state = leading.cluster.local();
+    let record = find(&state)?;
+    let mut response = answer_about(context, leading, &state, &record);
     if request.with_files {
         let scripts = record
             .cutover
@@ -325,7 +330,12 @@ pub(crate) async fn operate(
         outdated::check(context, leading, &request.task).await?;
     }
 
-    let last = find_shown(&state, &request.task, request.id)?;
+    // Only a reverse task can be added to the committed cutover while a later attempt exists.
+    let shown = find_shown(&state, &request.task, request.id)?;
+    let last = find(&state, &request.task)?;
+    if shown.cutover.id != last.cutover.id && request.op() != CutoverOp::AddReverse {
+        return Err(superseded(&last));
+    }
 
     // After a rollback that was undone, it is still the cutover that gets the reverse task.
     let adds_reverse = request.op() == CutoverOp::AddReverse;
@@ -400,17 +410,26 @@ pub(super) fn answer(
 ) -> Result<pb::CutoverResponse, ApiError> {
     let state = leading.cluster.local();
     let record = find(&state, task)?;
+    Ok(answer_about(context, leading, &state, &record))
+}
+
+fn answer_about(
+    context: &Context,
+    leading: &LeaderState,
+    state: &State,
+    record: &CutoverRecord,
+) -> pb::CutoverResponse {
     let command = |command: &TrafficCommand| pb::TrafficCommand {
         name: command.as_str().to_owned(),
         text: record.cutover.options.traffic.commands.get(command).cloned().unwrap_or_default(),
     };
 
-    Ok(pb::CutoverResponse {
+    pb::CutoverResponse {
         result: true,
-        cutover: Some(status::of(context, &state, &record, leading.token.term)),
+        cutover: Some(status::of(context, state, record, leading.token.term)),
         commands: record.cutover.outstanding.iter().map(command).collect(),
         ..Default::default()
-    })
+    }
 }
 
 fn find(state: &State, task: &str) -> Result<Arc<CutoverRecord>, ApiError> {
@@ -418,23 +437,29 @@ fn find(state: &State, task: &str) -> Result<Arc<CutoverRecord>, ApiError> {
     Ok(record.ok_or_else(|| Error::NoCutover { task: task.to_owned() })?)
 }
 
-/// The task's last cutover or rollback, unless the caller has seen another one. An `id` of 0 stands
-/// for any.
+/// The cutover or rollback that the caller has seen, unless a later one is running or has passed
+/// its commit point. An `id` of 0 stands for the task's last one.
 pub(super) fn find_shown(
     state: &State,
     task: &str,
     id: u64,
 ) -> Result<Arc<CutoverRecord>, ApiError> {
-    let record = find(state, task)?;
-    if id != 0 && id != record.cutover.id.0 {
-        return Err(Rejection::CutoverRefuses {
-            task: record.subject().clone(),
-            refusal: EventRefusal::Outdated,
-        }
-        .into());
+    let last = find(state, task)?;
+    if id == 0 || id == last.cutover.id.0 {
+        return Ok(last);
     }
 
-    Ok(record)
+    match Standing::of(state, last.subject()).decided {
+        Some(decided) if decided.cutover.id.0 == id && last.cutover.is_settled() => {
+            Ok(Arc::clone(decided))
+        }
+        Some(_) | None => Err(superseded(&last)),
+    }
+}
+
+fn superseded(last: &CutoverRecord) -> ApiError {
+    let task = last.subject().clone();
+    Rejection::CutoverRefuses { task, refusal: EventRefusal::Outdated }.into()
 }
 
 pub(super) fn existing_task(state: &State, name: &str) -> Result<TaskName, ApiError> {

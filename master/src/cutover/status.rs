@@ -13,7 +13,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use dm_cutover::write_block;
 use dm_cutover_machine::{
-    Cause, Cutover, Stage, Step,
+    Cause, Cutover, LateWrites, Stage, Step,
     checklist::{Checklist, Finding, Item, Severity},
     options::{Runner, TrafficCommand},
     plan::Restriction,
@@ -21,11 +21,11 @@ use dm_cutover_machine::{
 use dm_cutover_rules::rollback_plan;
 use dm_model::{UnixMillis, human, shell_word};
 use dm_proto::{
-    cutover::{FindingSeverity, ItemState, StepState, UndoCause},
+    cutover::{self as shown, FindingSeverity, ItemState, StepState, UndoCause},
     pb::{self, CutoverOp},
 };
 use dm_runtime::clock;
-use dm_state::{State, record::CutoverRecord};
+use dm_state::{State, record::CutoverRecord, standing::Standing, verdicts::Currency};
 use tokio::sync::watch;
 
 use super::{acceptances, evaluation::comparison, outdated};
@@ -63,8 +63,7 @@ pub(super) fn of(
         .map(|route| proxies::list(route, leading.as_ref().map(|leader| &leader.proxies)));
     let accept = acceptances::command(&cutover.task, &cutover.options);
 
-    // Only the findings that have made a step fail can be accepted for the next attempt.
-    let accept_failure = matches!(cutover.undo, Some(Cause::Failed(_))).then_some(accept.as_str());
+    let standing = Standing::of(state, record.subject());
 
     // A rollback that was undone leaves the cutover in force.
     let in_force = state
@@ -100,7 +99,11 @@ pub(super) fn of(
         master_runs_commands: cutover.options.traffic.runner == Runner::Master,
         checklist: (!cutover.checklist.items.is_empty())
             .then(|| checklist(&cutover.checklist, &accept)),
-        findings: cutover.findings.iter().map(|it| finding(it, accept_failure)).collect(),
+        checklist_outdated: cutover.commit_point.is_none()
+            && Currency::of(state, &cutover.task, cutover.id) != Currency::Current,
+        findings: findings(record, &standing, &accept),
+        decides_primary: standing.is_decided_by(record),
+        late_writes: standing.late_writes(record).map(late_writes).unwrap_or_default(),
         sources: sources(record, &sides),
         source_side: human::short_list(&sides.sources),
         target_side: sides.target.clone(),
@@ -146,6 +149,10 @@ pub(super) fn of(
     }
 
     status.operations = operations(cutover, &status).into_iter().map(Into::into).collect();
+    // `cutover forget` deletes the last record, which is the attempt's.
+    if status.decides_primary && standing.attempt.is_some() {
+        status.operations.retain(|op| *op != i32::from(CutoverOp::ForgetCutover));
+    }
     status.next_steps = next_steps(record, &status);
 
     match context.cutovers.record_problem(cutover, term) {
@@ -265,6 +272,39 @@ pub(super) fn finding(finding: &Finding, accept: Option<&str>) -> pb::CutoverFin
         accept_command,
         loses_rows: dm_cutover::proof::loses_rows(finding),
     }
+}
+
+/// What has made the cutover fail, and what was found after its commit point.
+fn findings(record: &CutoverRecord, standing: &Standing, accept: &str) -> Vec<pb::CutoverFinding> {
+    let cutover = &record.cutover;
+    // Only the findings that have made a step fail can be accepted for the next attempt.
+    let accept = matches!(cutover.undo, Some(Cause::Failed(_))).then_some(accept);
+    let is_decisive = standing.is_decided_by(record);
+    let n_obsolete = if is_decisive { cutover.n_obsolete_findings() } else { usize::MAX };
+
+    let shown = cutover.findings.iter().enumerate().map(|(idx, found)| {
+        if idx >= n_obsolete || !found.is_late_write() {
+            return finding(found, accept);
+        }
+
+        pb::CutoverFinding {
+            severity: FindingSeverity::Warning.into(),
+            fix: "None is needed: the application has moved back to that server since.".to_owned(),
+            ..finding(found, None)
+        }
+    });
+    shown.collect()
+}
+
+fn late_writes(late_writes: LateWrites) -> String {
+    let word = match late_writes {
+        LateWrites::Watching => shown::LateWrites::Watching,
+        LateWrites::NoneSeen => shown::LateWrites::NoneSeen,
+        LateWrites::Unknown => shown::LateWrites::Unknown,
+        LateWrites::Found => shown::LateWrites::Found,
+        LateWrites::Obsolete => shown::LateWrites::Obsolete,
+    };
+    word.into()
 }
 
 fn shown_severity(severity: Severity) -> FindingSeverity {

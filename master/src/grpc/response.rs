@@ -121,10 +121,45 @@ plain_responses! {
     OperateRelayRequest => OperateRelayResponse,
     PurgeWorkerRelayRequest => PurgeWorkerRelayResponse,
     OperateSchemaRequest => OperateSchemaResponse,
-    OperateTableRequest => OperateTableResponse,
     StartValidationRequest => StartValidationResponse,
     StopValidationRequest => StopValidationResponse,
     UpdateValidationRequest => UpdateValidationResponse,
+}
+
+impl DmRequest for pb::OperateTableRequest {
+    type Response = pb::OperateTableResponse;
+}
+
+impl DmResponse for pb::OperateTableResponse {
+    type Output = (PerSource, Option<pb::RowLoss>);
+
+    fn success(self, (done, loss): Self::Output) -> Self {
+        Self { result: true, msg: done.note, sources: source_responses(done.sources), loss }
+    }
+
+    fn failure(self, error: ApiError) -> Self {
+        Self { msg: text(&error), loss: unconfirmed_loss(error), ..self }
+    }
+}
+
+impl DmRequest for pb::RepairValidationRequest {
+    type Response = pb::RepairValidationResponse;
+}
+
+impl DmResponse for pb::RepairValidationResponse {
+    type Output = Self;
+
+    fn success(self, response: Self) -> Self {
+        response
+    }
+
+    fn failure(self, error: ApiError) -> Self {
+        Self { msg: text(&error), loss: unconfirmed_loss(error), ..self }
+    }
+}
+
+fn unconfirmed_loss(error: ApiError) -> Option<pb::RowLoss> {
+    if let ApiError::LossNotConfirmed { loss, .. } = error { Some(*loss) } else { None }
 }
 
 plain_responses! {
@@ -160,7 +195,6 @@ plain_responses! {
     GetValidationStatusRequest => GetValidationStatusResponse,
     GetValidationErrorRequest => GetValidationErrorResponse,
     OperateValidationErrorRequest => OperateValidationErrorResponse,
-    RepairValidationRequest => RepairValidationResponse,
     ValidationReportRequest => ValidationReportResponse,
     CheckStatementsRequest | GetStatementCheckRequest => StatementCheckResponse,
     MirrorRequest | GetMirrorRequest => MirrorResponse,

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use dm_model::{Epoch, SessionId, SourceId, SubtaskId};
-use dm_proto::{PassedOn, session::SourceReport};
-use dm_state::State;
+use dm_model::{Epoch, Revision, SessionId, SourceId, SubtaskId};
+use dm_proto::{PassedOn, pb::ValidationStatus, session::SourceReport};
+use dm_state::{State, record::Subtask};
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::Instant};
 
@@ -22,6 +22,9 @@ struct Inner {
     reports: BTreeMap<SubtaskId, Reported>,
     /// Reports on sources as a whole, by the session that reported them.
     sources: BTreeMap<SessionId, BTreeMap<SourceId, PassedOn<SourceReport>>>,
+    /// What the target stores of the validation of each finished subtask, if that was validated.
+    /// The revision is that of the subtask's creation.
+    final_validations: BTreeMap<SubtaskId, (Revision, Option<ValidationStatus>)>,
 }
 
 #[derive(Debug, Clone)]
@@ -80,7 +83,23 @@ impl Statuses {
         let mut inner = self.inner.lock();
         for id in ids {
             inner.reports.remove(id);
+            inner.final_validations.remove(id);
         }
+    }
+
+    pub(crate) fn set_final_validation(&self, subtask: &Subtask, result: Option<ValidationStatus>) {
+        self.inner.lock().final_validations.insert(subtask.id.clone(), (subtask.created, result));
+    }
+
+    /// Whether the result of this finished subtask has been read.
+    pub(crate) fn has_final_validation(&self, subtask: &Subtask) -> bool {
+        let inner = self.inner.lock();
+        inner.final_validations.get(&subtask.id).is_some_and(|(of, _)| *of == subtask.created)
+    }
+
+    pub(crate) fn final_validation(&self, subtask: &Subtask) -> Option<ValidationStatus> {
+        let (of, result) = self.inner.lock().final_validations.get(&subtask.id).cloned()?;
+        if of == subtask.created { result } else { None }
     }
 
     pub fn latest(&self, id: &SubtaskId) -> Option<Reported> {

@@ -35,6 +35,10 @@ pub(crate) fn of(
     };
 
     let mut status = reported_or_stored(state, subtask, reported, &facts);
+    if subtask.finished {
+        status.validation = statuses.and_then(|it| it.final_validation(subtask));
+    }
+
     status.state = Some(task_state::decide(&status, &facts));
     status.validation =
         status.validation.take().map(|it| task_state::with_current_verdict(it, &status));

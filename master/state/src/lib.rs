@@ -20,7 +20,9 @@ pub mod record;
 pub mod rejection;
 pub mod reply;
 pub mod scheduler;
+pub mod standing;
 pub mod state;
+pub mod verdicts;
 
 pub use command::{Command, Entry, apply};
 pub use entry_metadata::{ClientId, ClientSeq, EntryMetadata};

@@ -7,8 +7,7 @@ const INTERRUPTED: Code = Code::new(
     Class::Validator,
     Scope::Internal,
     Level::Medium,
-    "Validation retries by itself, and replication is not affected. If the error persists, \
-     check the server that it names.",
+    "Validation retries by itself. If the error persists, check the server that it names.",
 );
 
 pub(crate) type Result<T> = std::result::Result<T, Error>;

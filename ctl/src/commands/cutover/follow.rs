@@ -104,6 +104,7 @@ async fn poll(mut link: Link<'_>, tx: &watch::Sender<CutoverStatus>, role: Role)
             after_version: status.version,
             with_files: false,
             script: None,
+            id: 0,
         };
 
         status = link.follow(request).await?;

@@ -101,12 +101,14 @@ impl<'a> Link<'a> {
 
     /// The task's last cutover or rollback.
     pub(super) async fn last(&mut self) -> Result<Option<CutoverStatus>> {
+        Ok(self.moves().await?.pop())
+    }
+
+    /// The task's last cutover and its last rollback, the older first.
+    pub(super) async fn moves(&mut self) -> Result<Vec<CutoverStatus>> {
         let request = ListCutoversRequest { task: self.task.clone() };
-        Ok(self
-            .read(SLOW_LIMIT, async |it| it.list_cutovers(request.clone()).await)
-            .await?
-            .cutovers
-            .pop())
+        let list = async |it: &mut Master| it.list_cutovers(request.clone()).await;
+        Ok(self.read(SLOW_LIMIT, list).await?.cutovers)
     }
 
     /// What the task's running dry run waits for. It is tried once, and is empty after a failure.
@@ -155,10 +157,12 @@ impl<'a> Link<'a> {
         status.ok_or_else(|| self.outcome_unknown("the master has no record of it"))
     }
 
-    /// The status with scripts and commands. It is tried once, and needs the role `admin`.
-    pub(super) async fn with_files(&mut self) -> Result<CutoverResponse> {
+    /// The status with scripts and commands. It is tried once, and needs the role `admin`. An `id`
+    /// of 0 stands for the last cutover.
+    pub(super) async fn with_files(&mut self, id: u64) -> Result<CutoverResponse> {
         let request = FollowCutoverRequest {
             task: self.task.clone(),
+            id,
             with_files: true,
             ..Default::default()
         };
@@ -168,7 +172,7 @@ impl<'a> Link<'a> {
     /// Fails if the servers show a cutover of which the leader has no record, as after the masters
     /// were restored from a backup.
     pub(super) async fn check_servers(&mut self) -> Result<()> {
-        let Err(error) = self.with_files().await else { return Ok(()) };
+        let Err(error) = self.with_files(0).await else { return Ok(()) };
         let code = error_text::parse_or_plain(&error.to_string()).err_code;
         if i64::from(code) == i64::from(OUTDATED.number) { Err(error) } else { Ok(()) }
     }

@@ -7,8 +7,8 @@ use dm_model::{
     shell_word,
 };
 use dm_proto::{
-    cutover::{CutoverState, Direction, StepState, UndoCause},
-    pb::{CutoverStage, CutoverStatus},
+    cutover::{CutoverState, Direction, LateWrites, StepState, UndoCause},
+    pb::{CutoverFinding, CutoverStage, CutoverStatus},
 };
 
 use super::screen::printable;
@@ -36,7 +36,15 @@ pub(super) fn newest(migration: &Migration, cutovers: Vec<CutoverStatus>) -> Opt
     // A cutover records its servers only with its checklist, so `target` is empty before that.
     let is_ours =
         |it: &CutoverStatus| it.task == migration.name && (it.target.is_empty() || has_target(it));
-    cutovers.into_iter().filter(is_ours).max_by_key(|it| it.id).filter(|it| !it.task_restarted)
+    let mut ours: Vec<_> = cutovers.into_iter().filter(is_ours).collect();
+    ours.sort_by_key(|it| it.id);
+    let mut newest = ours.pop().filter(|it| !it.task_restarted)?;
+
+    // An attempt has moved nothing, so the late writes of the committed cutover still count.
+    let committed = ours.into_iter().filter(|it| it.late_writes() == Some(LateWrites::Found));
+    newest.findings.extend(committed.flat_map(|it| it.findings).filter(CutoverFinding::blocks));
+
+    Some(newest)
 }
 
 /// Whether the cutover still changes servers, or waits for an operator.

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use dm_model::SourceId;
+use dm_model::{SourceId, TableName};
 use dm_proto::pb::{self, ValidateErrorState, ValidationErrOp};
 use dm_store::validation::Selection;
 use dm_validation::record::{
@@ -14,9 +14,10 @@ use dm_validation::record::{
 use tracing::info;
 
 use super::{
-    leftovers,
+    consent::{self, Consent},
+    finished_copies, leftovers,
     listing::{Listing, describe, dm_state_of, row_text},
-    records::Records,
+    records::{PAGE, Records},
 };
 use crate::{
     api::{ApiError, table::refused_rows, task::shared_tables::SharedTables},
@@ -29,7 +30,7 @@ use crate::{
 pub(super) const DECLARED_RESOLVED: &str = "by an operator, without a comparison";
 
 /// The states in which the rows differed at their last comparison.
-const UNRESOLVED: &[DifferenceState] =
+pub(super) const UNRESOLVED: &[DifferenceState] =
     &[DifferenceState::Open, DifferenceState::RepairRequested, DifferenceState::Ignored];
 
 pub(crate) async fn show(
@@ -122,13 +123,15 @@ pub(crate) async fn operate(
         }
 
         info!(subtask = %config.id, op, n_rows, "differences changed by an operator");
+        Box::pin(finished_copies::read(context, leading, &config.id)).await?;
     }
 
     Ok(pb::OperateValidationErrorResponse { result: true, msg: msg.to_owned() })
 }
 
 /// Marks open differences for repair. The workers repair them later, from the source's current
-/// rows. Replication is resumed if it has stopped at a row of the same table.
+/// rows. Replication is resumed if it has stopped at a row of the same table. In a reverse task,
+/// that needs [`consent`].
 pub(crate) async fn repair(
     context: &Context,
     leading: &LeaderState,
@@ -168,18 +171,68 @@ pub(crate) async fn repair(
         }
     }
 
-    let mut targets = BTreeSet::new();
-    let mut listing = Listing::<pb::RowRepair>::default();
-    let mut table_copies = Vec::new();
-
+    let mut plan = Plan::default();
+    let needs_consent = all.iter().any(|it| consent::is_needed(&state, &it.config.id.task));
+    let mut lost = needs_consent.then(|| Consent::new("repair"));
     for records in &mut all {
+        plan.add(records, open, lost.as_mut()).await?;
+    }
+
+    let loss = lost.and_then(|lost| lost.of_repair(&request));
+    if !request.dry_run {
+        consent::require(loss.as_ref(), &request.lose)?;
+
+        // Only the planned rows are requested, and none that validation has found since.
+        for (records, ids) in all.iter_mut().zip(&plan.ids) {
+            for ids in ids.chunks(PAGE) {
+                let listed = Selection { ids: Some(ids), ..open };
+                let n_rows = records.store.request_repair(listed, Requester::Operator).await?;
+                info!(subtask = %records.config.id, n_rows, "repair requested");
+            }
+        }
+
+        // If another command, such as `pause-task`, holds the task's lock, it decides the stage.
+        if let Some(task) = all.pop().map(|it| it.config.id.task)
+            && !plan.targets.is_empty()
+            && let Ok(_task_lock) = context.task_locks.take(&task)
+        {
+            Box::pin(refused_rows::retry(context, leading, &task, &plan.targets)).await?;
+        }
+    }
+
+    Ok(pb::RepairValidationResponse {
+        result: true,
+        msg: plan.listing.note(),
+        repairs: plan.listing.items,
+        table_copies: plan.table_copies,
+        loss,
+        ..response
+    })
+}
+
+/// What one request repairs.
+#[derive(Default)]
+struct Plan {
+    /// For each subtask, in the order in which they were added.
+    ids: Vec<Vec<u64>>,
+    targets: BTreeSet<TableName>,
+    listing: Listing<pb::RowRepair>,
+    table_copies: Vec<pb::SuggestedCopy>,
+}
+
+impl Plan {
+    /// Adds the selected differences of one subtask, also to `lost`.
+    async fn add(
+        &mut self,
+        records: &mut Records,
+        mut selection: Selection<'_>,
+        mut lost: Option<&mut Consent>,
+    ) -> Result<(), ApiError> {
         let source = records.config.id.source.clone();
         let mut needs_copy = BTreeSet::new();
-        let mut selection = open;
-
         for table in records.tables().await? {
             if let TableState::Different(reason) = table.state {
-                table_copies.push(pb::SuggestedCopy {
+                self.table_copies.push(pb::SuggestedCopy {
                     source: source.to_string(),
                     table: table.source.to_string(),
                     reason,
@@ -188,37 +241,25 @@ pub(crate) async fn repair(
             }
         }
 
+        let is_all = selection.ids.is_none();
+        let mut ids = Vec::new();
         while let Some(mut page) = records.next_page(&mut selection).await? {
             // `--all` leaves out the tables for which a new copy is suggested.
-            page.retain(|it| !request.all || !needs_copy.contains(&it.difference.source));
-            page.iter().for_each(|it| listing.push(planned(&source, it)));
+            page.retain(|it| !is_all || !needs_copy.contains(&it.difference.source));
 
-            if !request.dry_run && !page.is_empty() {
-                let ids: Vec<u64> = page.iter().map(|it| it.id).collect();
-                let listed =
-                    Selection { ids: Some(&ids), states: open.states, ..Selection::default() };
-                let n_rows = records.store.request_repair(listed, Requester::Operator).await?;
-                info!(subtask = %records.config.id, n_rows, "repair requested");
-                targets.extend(page.into_iter().map(|it| it.difference.target));
+            for stored in page {
+                self.listing.push(planned(&source, &stored));
+                if let Some(lost) = &mut lost {
+                    lost.add(&source, &stored);
+                }
+                ids.push(stored.id);
+                self.targets.insert(stored.difference.target);
             }
         }
-    }
 
-    // If another command, such as `pause-task`, holds the task's lock, it decides the stage.
-    if let Some(task) = all.pop().map(|it| it.config.id.task)
-        && !targets.is_empty()
-        && let Ok(_task_lock) = context.task_locks.take(&task)
-    {
-        Box::pin(refused_rows::retry(context, leading, &task, &targets)).await?;
+        self.ids.push(ids);
+        Ok(())
     }
-
-    Ok(pb::RepairValidationResponse {
-        result: true,
-        msg: listing.note(),
-        repairs: listing.items,
-        table_copies,
-        ..response
-    })
 }
 
 fn planned(source: &SourceId, stored: &StoredDifference) -> pb::RowRepair {

@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// Differences per query.
-const PAGE: usize = 1_000;
+pub(super) const PAGE: usize = 1_000;
 
 pub(super) struct Records {
     pub(super) config: SubtaskConfig,

@@ -6,14 +6,14 @@ use dm_cutover::Migration;
 use dm_cutover_machine::checklist::Item;
 use dm_model::{TaskName, error::Chain};
 use dm_runtime::clock;
-use dm_state::{Command, command::PutMeta};
+use dm_state::{Command, command::PutMeta, verdicts::Currency};
 use dm_statement_check::mirror::{Mirror, Verdict};
 use tracing::warn;
 
 use crate::leader_state::LeaderState;
 
-/// Followed by the task's name. The value is the last [`Verdict`]. Like an accepted finding, it
-/// outlives `stop-task`.
+/// Followed by the task's name. The value is the last [`Verdict`]. Only its refusals count for a
+/// task that was stopped and created again.
 const KEY_PREFIX: &str = "dm/mirror/";
 
 /// The item Mirror, from this leader's last mirror or else a former leader's. `None` if the target
@@ -29,7 +29,13 @@ pub(super) fn checklist_item(leading: &LeaderState, migration: &Migration) -> Op
 
 fn stored_verdict(leading: &LeaderState, migration: &Migration) -> Option<Verdict> {
     let state = leading.cluster.local();
-    Verdict::decode(&state.meta(&key(&migration.task))?.value, &migration.target.address())
+    let stored = state.meta(&key(&migration.task))?;
+    let verdict = Verdict::decode(&stored.value, &migration.target.address())?;
+
+    match Currency::of(&state, &migration.task, stored.revision) {
+        Currency::Current | Currency::Outdated => Some(verdict),
+        Currency::OfEarlierTask => verdict.into_refusals(),
+    }
 }
 
 pub(crate) async fn store_verdict(leading: &LeaderState, migration: &Migration, mirror: &Mirror) {

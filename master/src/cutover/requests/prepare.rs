@@ -17,7 +17,7 @@ use dm_cutover_machine::{EventRefusal, Options, plan::Restriction, rollback::Met
 use dm_cutover_rules::rollback_plan::reverse_name;
 use dm_model::TaskName;
 use dm_proto::pb;
-use dm_state::{Rejection, State, record::SubtaskFiles};
+use dm_state::{Rejection, State, record::SubtaskFiles, verdicts};
 use tokio::sync::watch;
 
 use super::{existing_task, failed};
@@ -113,6 +113,8 @@ pub(crate) async fn prepare(
             .collect(),
     };
 
+    // The record precedes the changes, because one that fails outdates the checklist too.
+    leading.propose(verdicts::Preparation::Partial.to_command(&task)).await?;
     let remaining = Box::pin(apply(&state, preparation, &consent)).await.map_err(failed)?;
     // A *proof* records that an account has the same password on both sides. It is stored like an
     // accepted finding, so that the checklist knows it.
@@ -128,6 +130,10 @@ pub(crate) async fn prepare(
         if !next.is_complete() {
             return Ok(response(&migration, &parts[part_idx], next));
         }
+    }
+
+    if remaining.is_complete() {
+        leading.propose(verdicts::Preparation::Complete.to_command(&task)).await?;
     }
 
     Ok(response(&migration, part, remaining))

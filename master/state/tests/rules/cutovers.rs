@@ -1,5 +1,8 @@
 //! The rules that keep the cutovers of a task and of its reverse task apart.
 
+#[path = "cutovers/standing.rs"]
+mod standing;
+
 use dm_cutover_machine::{
     Cause, CommitPoint, Discard, Event, EventRefusal, Options, Step,
     checklist::{Checklist, Item, Topic},

@@ -119,6 +119,18 @@ impl Verdict {
         Item { summary: format!("The mirror began {age} ago. {}", self.item.summary), ..self.item }
     }
 
+    /// What remains of it for a later task of the same name. That may migrate other tables, so
+    /// nothing has passed for it, but the target has still refused the application's statements.
+    pub fn into_refusals(self) -> Option<Self> {
+        let refusals: Vec<_> = self.refusals().cloned().collect();
+        if refusals.is_empty() {
+            return None;
+        }
+
+        let summary = "It belongs to an earlier task of this name, so only its errors count.";
+        Some(Self { item: Item::new(Topic::Mirror, summary, refusals), ..self })
+    }
+
     /// The stored form. `target` is the address of the server that was tried.
     pub fn encode(&self, target: &str) -> Vec<u8> {
         let stored = (

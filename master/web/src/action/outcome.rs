@@ -2,6 +2,7 @@
 
 use dm_proto::pb;
 
+use super::Action;
 use crate::format;
 
 /// What an action has done, or would do. A command can succeed on some sources and fail on others.
@@ -10,11 +11,17 @@ pub struct Outcome {
     /// In DM's text form; empty after success.
     pub errors: Vec<String>,
     pub details: Vec<String>,
+    /// What stops because of the action.
+    pub warning: Option<String>,
+    /// The actions that the user may want next.
+    pub sequels: Vec<Action>,
     /// The plan of `prepare` without its script, from which the confirmation takes its further
     /// fields.
     pub plan: Option<Box<pb::PrepareResponse>>,
     /// The dry run of a rollback by comparison, without its scripts.
     pub comparison: Option<Box<pb::CheckCutoverResponse>>,
+    /// The rows that a repair or a table copy destroys in a former primary.
+    pub loss: Option<Box<pb::RowLoss>>,
 }
 
 impl Outcome {
@@ -52,7 +59,7 @@ impl Outcome {
             errors: remainder.into_iter().collect::<Vec<_>>(),
             details,
             plan: Some(Box::new(plan)),
-            comparison: None,
+            ..Self::default()
         }
     }
 
@@ -98,22 +105,36 @@ outcomes! {
     OperateTaskResponse.with_sources(sources);
     HandleErrorResponse.with_sources(sources);
     OperateSchemaResponse.with_sources(sources);
-    OperateTableResponse.with_sources(sources);
     StartValidationResponse.with_sources(sources);
     UnlockDdlLockResponse.with_details(changes);
     OperateValidationErrorResponse;
     CutoverResponse;
     StatementCheckResponse;
     MirrorResponse;
-    DrainWorkerResponse;
+    OperateSourceResponse.with_sources(sources);
     TransferSourceResponse;
     OfflineMemberResponse;
+}
+
+impl From<pb::DrainWorkerResponse> for Outcome {
+    fn from(response: pb::DrainWorkerResponse) -> Self {
+        let mut outcome = Self::new(response.result, response.msg);
+        outcome.warning = outcome.details.pop();
+        outcome
+    }
 }
 
 impl From<pb::TransferLeaderResponse> for Outcome {
     fn from(response: pb::TransferLeaderResponse) -> Self {
         let report = response.report();
         Self::new(response.result, response.msg).with_details(report)
+    }
+}
+
+impl From<pb::OperateTableResponse> for Outcome {
+    fn from(response: pb::OperateTableResponse) -> Self {
+        let outcome = Self::new(response.result, response.msg).with_sources(response.sources);
+        Self { loss: response.loss.map(Box::new), ..outcome }
     }
 }
 
@@ -144,8 +165,9 @@ impl From<pb::RepairValidationResponse> for Outcome {
         let advice = [response.leftover_warning, response.leftover_command];
         let advice = advice.into_iter().filter(|text| !text.is_empty());
 
-        Self::new(response.result, response.msg)
-            .with_details(copies.chain(leftovers).chain(advice).chain(repairs))
+        let outcome = Self::new(response.result, response.msg)
+            .with_details(copies.chain(leftovers).chain(advice).chain(repairs));
+        Self { loss: response.loss.map(Box::new), ..outcome }
     }
 }
 

@@ -27,6 +27,7 @@ pub static ALL: &[&Verb] = &[
     &REPAIR_ALL,
     &REPAIR,
     &IGNORE,
+    &STOP_IGNORING,
     &CHECK_STATEMENTS,
     &STOP_MIRROR,
     &MIRROR,
@@ -45,6 +46,7 @@ pub static ALL: &[&Verb] = &[
     &UNDRAIN,
     &DRAIN,
     &MOVE,
+    &REMOVE_SOURCE,
     &REMOVE_WORKER,
     &REMOVE_PROXY,
 ];
@@ -240,7 +242,7 @@ pub static RESUME_TABLE: Verb = Verb {
     switches: &[],
     effect: "The table catches up from the binlog position at which it was suspended.",
     risk: "",
-    done: "Table resumed.",
+    done: "Resume of the table requested.",
     tab: "tables",
     request: |it| table(it, pb::TableOp::ResumeTable),
 };
@@ -249,7 +251,7 @@ pub static COPY_TABLE: Verb = Verb {
     name: "table copy",
     label: "Copy table again",
     arguments: &["task", "table"],
-    options: &["source"],
+    options: &["source", "lose"],
     switches: &[],
     effect: "The table is copied from the source again while the others replicate.",
     risk: "Its rows are deleted from the target first, and are missing there until the copy ends.",
@@ -304,7 +306,7 @@ pub static REPAIR_ALL: Verb = Verb {
     name: "validation repair --all",
     label: "Repair all",
     arguments: &["task"],
-    options: &["source"],
+    options: &["source", "lose"],
     switches: &[],
     effect: "Each row that differs is read from the source again and written to the target. \
              Replication continues.",
@@ -318,7 +320,7 @@ pub static REPAIR: Verb = Verb {
     name: "validation repair",
     label: "Repair",
     arguments: &["task", "id"],
-    options: &["source"],
+    options: &["source", "lose"],
     switches: &[],
     effect: "The row is read from the source again and written to the target. \
              Replication continues.",
@@ -338,15 +340,21 @@ pub static IGNORE: Verb = Verb {
     risk: "The row stays different, and no longer prevents a cutover.",
     done: "Difference ignored.",
     tab: "differences",
-    request: |action| {
-        Request::OperateValidationError(pb::OperateValidationErrorRequest {
-            op: pb::ValidationErrOp::IgnoreErrOp.into(),
-            task_name: action.get("task").into(),
-            sources: list(action, "source"),
-            err_id: id(action),
-            is_all_error: false,
-        })
-    },
+    request: |it| difference(it, pb::ValidationErrOp::IgnoreErrOp),
+};
+
+pub static STOP_IGNORING: Verb = Verb {
+    name: "validation clear-error",
+    label: "Stop ignoring",
+    arguments: &["task", "id"],
+    options: &["source"],
+    switches: &[],
+    effect: "The record of the difference is deleted, and all rows are compared again. \
+             If the row still differs, it is listed as open, and prevents a cutover.",
+    risk: "",
+    done: "The difference is no longer ignored.",
+    tab: "differences",
+    request: |it| difference(it, pb::ValidationErrOp::ClearErrOp),
 };
 
 pub static CHECK_STATEMENTS: Verb = Verb {
@@ -481,6 +489,26 @@ pub static MOVE: Verb = Verb {
     },
 };
 
+pub static REMOVE_SOURCE: Verb = Verb {
+    name: "operate-source stop",
+    label: "Remove source",
+    arguments: &["source"],
+    options: &[],
+    switches: &[],
+    effect: "The cluster forgets the source's address and password, and its name becomes free. \
+             The database server is not changed. This is refused while a task uses the source.",
+    risk: "A relay log of the source ends. To use the source again, you must create it anew.",
+    done: "Source removed.",
+    tab: "",
+    request: |action| {
+        Request::OperateSource(pb::OperateSourceRequest {
+            op: pb::SourceOp::StopSource.into(),
+            source_id: list(action, "source"),
+            ..Default::default()
+        })
+    },
+};
+
 pub static REMOVE_WORKER: Verb = Verb {
     name: "offline-member --worker --name",
     label: "Remove worker",
@@ -555,8 +583,13 @@ fn table(action: &Action, op: pb::TableOp) -> Request {
         task: action.get("task").into(),
         sources: list(action, "source"),
         table: action.get("table").into(),
+        lose: losses(action),
         ..Default::default()
     })
+}
+
+fn losses(action: &Action) -> Vec<String> {
+    action.get("lose").split(',').filter(|id| !id.is_empty()).map(str::to_owned).collect()
 }
 
 fn unlock(action: &Action) -> Request {
@@ -579,12 +612,23 @@ fn unlock(action: &Action) -> Request {
     })
 }
 
+fn difference(action: &Action, op: pb::ValidationErrOp) -> Request {
+    Request::OperateValidationError(pb::OperateValidationErrorRequest {
+        op: op.into(),
+        task_name: action.get("task").into(),
+        sources: list(action, "source"),
+        err_id: id(action),
+        is_all_error: false,
+    })
+}
+
 fn repair(action: &Action, ids: Vec<u64>) -> Request {
     Request::RepairValidation(pb::RepairValidationRequest {
         task_name: action.get("task").into(),
         sources: list(action, "source"),
         all: ids.is_empty(),
         ids,
+        lose: losses(action),
         ..Default::default()
     })
 }

@@ -110,6 +110,9 @@ pub fn confirm(
             @if let Some(checked) = preview.and_then(|shown| shown.comparison.as_deref()) {
                 (repair_plan::consent(action.get("task"), checked))
             }
+            @if let Some(loss) = preview.and_then(|shown| shown.loss.as_deref()) {
+                (repair_plan::loss(loss))
+            }
             @if !verb.risk.is_empty() {
                 (ui::notice(Tone::Warn, html! { p data-risk { (verb.risk) } }))
             }
@@ -140,11 +143,16 @@ pub fn result(frame: &Frame, action: &Action, outcome: &Outcome) -> String {
         div.card.pad.stack data-done=[is_success.then_some(action.verb.name)] {
             (ui::command(&action.command_line()))
             (details(action, outcome))
+            @if !outcome.sequels.is_empty() { (ui::fixes(frame, &outcome.sequels)) }
             div.buttons {
                 @if is_success {
                     a.button.primary href=(action.destination()) data-continue { "Continue" }
                 } @else {
                     a.button.primary href=(action.origin()) { "Back" } (edit_button(action))
+                    @if outcome.loss.is_some() {
+                        @let anew = action.clone().with("lose", "");
+                        a.button href=(anew.url()) { "Review the rows" }
+                    }
                 }
             }
         }
@@ -285,6 +293,9 @@ fn limit_input(name: &str, value: &str) -> Markup {
 fn details(action: &Action, outcome: &Outcome) -> Markup {
     html! {
         @for error in &outcome.errors { (ui::failure(error)) }
+        @if let Some(warning) = &outcome.warning {
+            (ui::notice(Tone::Warn, html! { p data-warning { (ui::prose(warning)) } }))
+        }
         ul.lines data-details {
             @for line in outcome.details.iter().take(MAX_DETAILS) {
                 // Row values must stay exact.

@@ -1,4 +1,5 @@
-//! The plan of a rollback by comparison, in its confirmation and in its report.
+//! What is overwritten in a former primary: the plan of a rollback by comparison, in its
+//! confirmation and in its report, and the rows that a repair or a table copy destroys.
 
 use dm_cutover_machine::{checklist::Topic, rollback::Method};
 use dm_model::{human::count, shell_word};
@@ -40,6 +41,34 @@ pub(super) fn consent(task: &str, checked: &pb::CheckCutoverResponse) -> Markup 
                         small.mono { "--lose " (plan.losses.join(",")) }
                     }
                 }
+            }
+        }
+    }
+}
+
+/// The rows, and the field with which a form accepts their loss.
+pub(super) fn loss(loss: &pb::RowLoss) -> Markup {
+    html! {
+        (ui::notice(Tone::Bad, html! { p data-loss { (loss.warning) } }))
+        @if !loss.rows.is_empty() {
+            table data-lost-rows {
+                thead { tr { th { "Table" } th { "Key" } th { "Action" } th { "Lost values" } } }
+                tbody { @for row in &loss.rows {
+                    tr {
+                        th scope="row" { (format::table(&row.table)) }
+                        td.mono data-label="Key" { (row.key) }
+                        td data-label="Action" { (row.action) }
+                        td.mono.wide data-label="Lost values" { (row.values) }
+                    }
+                } }
+            }
+        }
+        @if !loss.note.is_empty() { p.muted { (loss.note) } }
+        label.check {
+            input type="checkbox" name="lose" value=(loss.id) required;
+            span {
+                "I have written what the application needs to the primary, and accept this loss."
+                small.mono { "--lose " (loss.id) }
             }
         }
     }

@@ -22,7 +22,7 @@ use dm_model::{
     human::{self, count, first_of, plural},
     shell_word,
 };
-use dm_proto::pb;
+use dm_proto::{cutover::Moves, pb};
 use maud::{Markup, html};
 
 use crate::{
@@ -114,10 +114,20 @@ pub struct TaskHistory {
     pub timeline: pb::GetTimelineResponse,
     /// The newest first.
     pub commands: Vec<pb::AuditRecord>,
-    /// The last cutover or rollback. For a reverse task, that of the task that was cut over.
-    pub cutover: Option<Box<pb::CutoverStatus>>,
+    /// The last cutover and rollback, the older first. For a reverse task, those of the task that
+    /// was cut over.
+    pub cutovers: Vec<pb::CutoverStatus>,
     /// The last one, without its statements.
     pub mirror: Option<Box<pb::MirrorReport>>,
+    /// The last `prepare` of this task has left nothing to do.
+    pub is_prepared: bool,
+}
+
+impl TaskHistory {
+    /// Those of `cutovers` that count now.
+    pub fn moves(&self) -> Moves<'_> {
+        Moves::of(&self.cutovers)
+    }
 }
 
 /// A tab with its data.
@@ -180,7 +190,7 @@ pub fn render(
     let is_cutting_over = matches!(
         tab,
         Tab::Cutover(history, _)
-            if history.cutover.as_deref().map(Cutover).is_some_and(Cutover::is_running)
+            if history.moves().current().map(Cutover).is_some_and(Cutover::is_running)
     );
 
     // During a cutover the task's buttons are hidden, so that they do not distract from Abort.

@@ -11,7 +11,7 @@ use dm_proto::{
     cutover::{
         CutoverState,
         Direction::{Forward, Rollback},
-        UndoCause,
+        LateWrites, UndoCause,
     },
     pb::{CutoverOp, CutoverStage, CutoverStatus},
 };
@@ -24,7 +24,7 @@ use crate::{
     ui::Tone,
 };
 
-/// The last cutover of a task.
+/// A cutover or rollback of a task.
 #[derive(Clone, Copy)]
 pub(crate) struct Cutover<'a>(pub(crate) &'a CutoverStatus);
 
@@ -185,9 +185,6 @@ impl Cutover<'_> {
     }
 
     pub(crate) fn has_late_writes(self) -> bool {
-        self.is_in_force() && self.0.findings.iter().any(|it| it.code == LATE_WRITE)
+        self.0.late_writes() == Some(LateWrites::Found)
     }
 }
-
-/// The error code of a write to the former primary after the commit point.
-const LATE_WRITE: u32 = 60970;

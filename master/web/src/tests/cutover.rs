@@ -33,8 +33,12 @@ fn cutover(stage: CutoverStage, operations: &[CutoverOp]) -> pb::CutoverStatus {
     }
 }
 
+fn history(cutovers: impl IntoIterator<Item = pb::CutoverStatus>) -> TaskHistory {
+    TaskHistory { cutovers: cutovers.into_iter().collect(), ..TaskHistory::default() }
+}
+
 fn tab(frame: &Frame, cutover: pb::CutoverStatus, dry_run: Option<DryRun>) -> String {
-    let history = TaskHistory { cutover: Some(Box::new(cutover)), ..TaskHistory::default() };
+    let history = history([cutover]);
     let tab =
         Tab::Cutover(history, Details { dry_run: dry_run.map(Into::into), ..Details::default() });
     task::render(frame, &response(vec![running("t", 0)]), &Setup::default(), &tab).unwrap()
@@ -156,10 +160,30 @@ fn only_the_newest_checklist_offers_the_cutover() {
         checklist: Some(Default::default()),
         ..cutover(CutoverStage::Undone, &[])
     };
-    let moved_back = pb::CutoverStatus { superseded: true, ..cutover(CutoverStage::Done, &[]) };
-    for last in [refused, moved_back] {
-        assert_eq!(buttons(&tab(&frame(""), last.clone(), Some(at(1_000)))), ["--dry-run"]);
-        assert_eq!(buttons(&tab(&frame(""), last, Some(at(3_000)))), ["--dry-run", "rehearse", ""]);
+    assert_eq!(buttons(&tab(&frame(""), refused.clone(), Some(at(1_000)))), ["--dry-run"]);
+    assert_eq!(buttons(&tab(&frame(""), refused, Some(at(3_000)))), ["--dry-run", "rehearse", ""]);
+}
+
+#[test]
+fn an_outdated_checklist_is_not_shown() {
+    let list = |ready| pb::CutoverChecklist { ready, may_start: ready, ..Default::default() };
+    let answer = pb::CheckCutoverResponse { checklist: Some(list(true)), ..Default::default() };
+    let dry_run = DryRun { action: action("do=cutover&task=t"), time_ms: 0, response: answer };
+    let passed =
+        Details { dry_run: Some(dry_run.into()), is_dry_run_outdated: true, ..Details::default() };
+    let refused = pb::CutoverStatus {
+        checklist: Some(list(false)),
+        checklist_outdated: true,
+        ..cutover(CutoverStage::Undone, &[])
+    };
+
+    for tab in
+        [Tab::Cutover(history(None), passed), Tab::Cutover(history([refused]), Details::default())]
+    {
+        let status = response(vec![running("t", 0)]);
+        let html = task::render(&frame(""), &status, &Setup::default(), &tab).unwrap();
+        assert!(html.contains("data-readiness=\"Outdated\""), "{html}");
+        assert!(!html.contains("id=\"checklist\"") && buttons(&html) == ["--dry-run"], "{html}");
     }
 }
 
@@ -242,7 +266,7 @@ fn each_finding_that_can_be_accepted_has_its_own_checkbox() {
 }
 
 fn summary(setup: &Setup, last: Option<pb::CutoverStatus>) -> String {
-    let tab = Tab::Summary(TaskHistory { cutover: last.map(Box::new), ..TaskHistory::default() });
+    let tab = Tab::Summary(history(last));
     task::render(&frame(""), &response(vec![running("t", 0)]), setup, &tab).unwrap()
 }
 
@@ -294,27 +318,47 @@ fn the_summary_follows_the_application_through_a_cutover_and_each_rollback() {
 }
 
 #[test]
-fn a_refused_rollback_does_not_call_the_source_writable() {
-    let refused = pb::CutoverStatus {
-        rollback: "reverse".into(),
-        cause: "not-ready".into(),
+fn a_rollback_that_is_refused_or_running_hides_nothing_of_the_cutover() {
+    let mirror = pb::CutoverItem { name: "mirror".into(), ..Default::default() };
+    let committed = pb::CutoverStatus {
+        decides_primary: true,
         can_roll_back: true,
-        sources: vec![pb::CutoverSource { block: "accounts".into(), ..Default::default() }],
-        ..cutover(CutoverStage::Undone, &[])
+        late_writes: "found".into(),
+        findings: vec![pb::CutoverFinding { code: 60970, ..Default::default() }],
+        checklist: Some(pb::CutoverChecklist { items: vec![mirror], ..Default::default() }),
+        sources: vec![pb::CutoverSource { binlog: "b.1:4".into(), ..Default::default() }],
+        ..cutover(CutoverStage::Done, &[])
     };
 
-    // The cutover has stopped the task, so it has no subtasks.
-    let tab = Tab::Cutover(
-        TaskHistory { cutover: Some(Box::new(refused)), ..TaskHistory::default() },
-        Details::default(),
-    );
+    for (stage, state) in
+        [(CutoverStage::Undone, "Refused"), (CutoverStage::Preparing, "Preparing")]
+    {
+        let attempt = pb::CutoverStatus {
+            id: 8,
+            rollback: "reverse".into(),
+            cause: if stage == CutoverStage::Undone { "not-ready" } else { "" }.into(),
+            ..cutover(stage, &[])
+        };
+        let both = [committed.clone(), attempt];
 
-    let html = task::render(&frame(""), &response(Vec::new()), &Setup::default(), &tab).unwrap();
-    assert!(
-        html.contains("The rollback was refused") && html.contains("only the target is writable"),
-        "{html}"
-    );
-    assert!(!html.contains("the source is writable"), "{html}");
+        // The cutover has stopped the task, so it has no subtasks.
+        let stopped = response(Vec::new());
+        let tab = Tab::Cutover(history(both.clone()), Details::default());
+        let html = task::render(&frame(""), &stopped, &Setup::default(), &tab).unwrap();
+        for part in [
+            &format!("data-cutover=\"{state}\""),
+            "data-cutover=\"Late writes\"",
+            "data-finding=\"60970\"",
+            "cutover/validation?cutover-id=7",
+            "data-step=\"Mirror\" data-state=\"done\"",
+        ] {
+            assert!(html.contains(part), "{part} in {html}");
+        }
+        assert!(!html.contains("the source is writable"), "{html}");
+
+        let html = overview::render(&frame(""), &stopped, &both);
+        assert_eq!(html.contains("Late writes"), stage == CutoverStage::Undone, "{html}");
+    }
 }
 
 #[test]

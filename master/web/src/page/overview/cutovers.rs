@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use dm_model::human::{UNKNOWN, millis, plural};
-use dm_proto::pb;
+use dm_proto::{cutover::Moves, pb};
 use maud::{Markup, html};
 
 use crate::{
@@ -16,16 +16,16 @@ use crate::{
 /// Further cutovers are folded, so that the tasks stay on the screen.
 const N_OPEN: usize = 5;
 
-/// The last cutover of each task: the most urgent first, then the newest. One that was undone or
+/// The current cutover of each task: the most urgent first, then the newest. One that was undone or
 /// rolled back is omitted if its task still exists, because the task's page shows it.
 pub(super) fn select<'a>(all: &'a [pb::CutoverStatus], tasks: &[Task]) -> Vec<Cutover<'a>> {
     let is_listed = |cutover: &Cutover| {
-        !cutover.state().is_over() || tasks.iter().all(|task| task.name != cutover.0.task)
+        cutover.needs_attention()
+            || !cutover.state().is_over()
+            || tasks.iter().all(|task| task.name != cutover.0.task)
     };
-    let is_last = |status: &&pb::CutoverStatus| {
-        all.iter().all(|other| other.task != status.task || other.id <= status.id)
-    };
-    let mut listed: Vec<_> = all.iter().filter(is_last).map(Cutover).filter(is_listed).collect();
+    let current = all.chunk_by(|a, b| a.task == b.task).filter_map(|it| Moves::of(it).current());
+    let mut listed: Vec<_> = current.map(Cutover).filter(is_listed).collect();
     listed.sort_by_key(|it| Reverse((it.needs_attention(), it.is_running(), it.0.id)));
     listed
 }

@@ -9,7 +9,7 @@ mod rollback;
 
 use dm_model::human::first_of;
 use dm_proto::{
-    cutover::{CutoverState, Direction},
+    cutover::{CutoverState, Direction, Moves},
     pb,
 };
 use maud::{Markup, html};
@@ -44,6 +44,8 @@ impl std::fmt::Debug for DryRun {
 #[derive(Debug, Default)]
 pub struct Details {
     pub dry_run: Option<std::sync::Arc<DryRun>>,
+    /// What `dry_run` has judged has changed since, so only its options still count.
+    pub is_dry_run_outdated: bool,
     /// The text of the first outstanding traffic command, if the caller may see it.
     pub command: String,
 }
@@ -55,46 +57,42 @@ pub(super) fn render(
     history: &TaskHistory,
     details: &Details,
 ) -> Markup {
-    let last = history.cutover.as_deref().map(Cutover);
-    let mut dry_run = details.dry_run.as_deref();
-    if let Some(last) = last {
-        // A cutover that runs, is in force or needs attention fills the tab. After any other, the
-        // tab shows the form for the next one.
-        match last.state() {
-            CutoverState::Preparing(_)
-            | CutoverState::Blocking(_)
-            | CutoverState::Committed(_)
-            | CutoverState::Done(Direction::Forward)
-            | CutoverState::Undoing(_)
-            | CutoverState::Discarding(_) => return record(frame, last, details),
-            CutoverState::Done(Direction::Rollback) if last.needs_attention() => {
-                return record(frame, last, details);
-            }
-
-            // The task has been stopped and created again, so an earlier dry run is obsolete.
-            CutoverState::Done(Direction::Rollback)
-            | CutoverState::Undone(Direction::Rollback)
-            | CutoverState::Superseded(_)
-            | CutoverState::Discarded(_) => {
-                dry_run = dry_run.filter(|run| last.began_at_ms() < run.time_ms);
-            }
-            CutoverState::Undone(Direction::Forward) => {}
-        }
+    let moves = history.moves();
+    if let Some(current) = moves.current().map(Cutover).filter(|it| fills_tab(*it)) {
+        return record(frame, current, moves, details);
     }
 
-    // The outcome of the last cutover stands above the plan if it is the latest event.
-    let is_latest = |cutover: Cutover| {
+    // An outcome stands above the plan if it is the latest event, and belongs to this task.
+    let dry_run = details.dry_run.as_deref();
+    let is_latest = |cutover: &Cutover| {
         !matches!(cutover.state(), CutoverState::Superseded(_))
+            && !cutover.0.task_restarted
             && dry_run.is_none_or(|run| run.time_ms < cutover.began_at_ms())
     };
-    let (attempt, earlier) = if last.is_some_and(is_latest) { (last, None) } else { (None, last) };
+    let mut ended = moves.attempt.into_iter().chain(moves.decided).map(Cutover).peekable();
+    let latest = ended.next_if(is_latest);
 
-    let plan = plan::Plan::new(task.name, history, dry_run, attempt);
+    let plan = plan::Plan::new(task.name, history, details, latest);
     html! {
-        @if let Some(attempt) = attempt { (progress::outcome(frame, attempt)) }
+        @if let Some(latest) = latest { (progress::outcome(frame, latest, moves)) }
         (plan.render(frame, task.state()))
         (proxy::introduction(task.name, setup))
-        @if let Some(earlier) = earlier { (progress::outcome(frame, earlier)) }
+        @for earlier in ended { (progress::outcome(frame, earlier, moves)) }
+    }
+}
+
+/// A cutover that runs, is in force or needs attention fills the tab. After any other, the tab
+/// shows the form for the next one.
+fn fills_tab(cutover: Cutover) -> bool {
+    match cutover.state() {
+        CutoverState::Preparing(_)
+        | CutoverState::Blocking(_)
+        | CutoverState::Committed(_)
+        | CutoverState::Done(Direction::Forward)
+        | CutoverState::Undoing(_)
+        | CutoverState::Discarding(_) => true,
+        CutoverState::Done(Direction::Rollback) => cutover.needs_attention(),
+        CutoverState::Undone(_) | CutoverState::Superseded(_) | CutoverState::Discarded(_) => false,
     }
 }
 
@@ -104,7 +102,8 @@ pub(super) fn render_stopped(
     history: &TaskHistory,
     details: &Details,
 ) -> Option<String> {
-    let status = history.cutover.as_deref()?;
+    let moves = history.moves();
+    let status = moves.current()?;
     let cutover = Cutover(status);
     let (tone, state) = cutover.appearance();
     let sources = status.sources.iter().map(|it| it.side.as_str());
@@ -115,15 +114,28 @@ pub(super) fn render_stopped(
             "",
         ))
         (stages::render_stopped(history, cutover))
-        (record(frame, cutover, details))
+        (record(frame, cutover, moves, details))
     };
 
     Some(layout::document(frame, layout::Kind::Live, &status.task, body))
 }
 
-/// The tab for a cutover that has begun: its state, steps, rollback, report and checklist.
-fn record(frame: &Frame, cutover: Cutover, details: &Details) -> Markup {
+/// The tab for a cutover that has begun: its state, steps, rollback, report and checklist. The
+/// other one of `moves` stands above it: an attempt that has ended, or the late writes of the
+/// cutover that a running attempt wants to take back.
+fn record(frame: &Frame, cutover: Cutover, moves: Moves, details: &Details) -> Markup {
+    let is_other = |other: &Cutover| other.0.id != cutover.0.id;
+    let attempt = moves.attempt.map(Cutover).filter(is_other);
+    let decided = moves.decided.map(Cutover).filter(is_other);
+
     html! {
+        @if let Some(attempt) = attempt {
+            (progress::outcome(frame, attempt, moves))
+            (rollback::checklist_form(frame, attempt))
+        }
+        @if let Some(decided) = decided.filter(|it| it.has_late_writes()) {
+            (progress::outcome(frame, decided, moves))
+        }
         (progress::state(frame, cutover, &details.command))
         (proxies::card(frame, &cutover.0.proxies))
         div.columns id="record" {
@@ -135,9 +147,7 @@ fn record(frame: &Frame, cutover: Cutover, details: &Details) -> Markup {
                 (report::card(frame, cutover))
             }
         }
-        @if let Some(form) = rollback::checklist_form(frame, cutover) {
-            (form)
-        } @else if let Some(list) = &cutover.0.checklist {
+        @if let Some(list) = &cutover.0.checklist {
             (ui::card(
                 "checklist",
                 "Checklist",

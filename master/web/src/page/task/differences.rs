@@ -37,6 +37,7 @@ pub(super) fn render(
     let verdict = match task.n_differences() {
         0 if task.is_valid() => "Valid",
         0 if task.has_stale_verdict() => "Stale",
+        0 if validators().all(|validator| validator.is_none()) => "No result",
         0 => "Incomplete",
         _ => "Different",
     };
@@ -181,6 +182,8 @@ fn row(frame: &Frame, task: &Task, row: &pb::ValidationError) -> Markup {
                 @if row.state() == Some(DifferenceState::Open) {
                     (button(&verbs::REPAIR))
                     (button(&verbs::IGNORE))
+                } @else if row.state() == Some(DifferenceState::Ignored) {
+                    (button(&verbs::STOP_IGNORING))
                 }
             }
         }

@@ -5,13 +5,14 @@
 //! The stages here are Migrate, Prepare, Mirror, Cutover and Rollback, not a subtask's `Stage`.
 //! *Prepare* is `dmctl prepare`, which creates accounts, views and routines in the target.
 
+use dm_cutover_machine::checklist::Topic;
 use dm_model::{
     human::{self, count, first_of, plural},
     shell_word,
 };
 use dm_proto::{
     cutover::Direction,
-    pb::{AuditRecord, Stage, UnitType},
+    pb::{self, Stage, UnitType},
 };
 use maud::{Markup, Render, html};
 
@@ -37,7 +38,7 @@ pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, history: &TaskHi
         return ui::steps(&phases(task, setup));
     }
 
-    let last = history.cutover.as_deref().map(Cutover);
+    let last = history.moves().current().map(Cutover);
     let bar = Bar {
         frame,
         task,
@@ -69,14 +70,18 @@ pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, history: &TaskHi
 
 /// The bar of a task that no longer runs. The cards below it have the buttons that still apply.
 pub(super) fn render_stopped(history: &TaskHistory, last: Cutover) -> Markup {
-    let prepare = if history.commands.iter().any(is_applied_preparation) {
-        (Step::Done, "Applied")
+    // The task is gone, so its cutover's checklist is the evidence.
+    let forward = history.cutovers.iter().find(|it| it.state().direction() == Direction::Forward);
+    let checklist = forward.and_then(|cutover| cutover.checklist.as_ref());
+    let prepare = if checklist.is_some_and(|list| list.ready) {
+        (Step::Done, "The checklist has passed")
+    } else {
+        (Step::Pending, "No checklist has passed")
+    };
+    let mirror = if checklist.is_some_and(has_mirror) {
+        (Step::Done, "The checklist has its result")
     } else {
         (Step::Pending, "No run is recorded")
-    };
-    let mirror = match history.mirror {
-        Some(_) => (Step::Done, "Finished"),
-        None => (Step::Pending, "No run is recorded"),
     };
 
     let (tone, state) = last.appearance();
@@ -109,7 +114,7 @@ struct Bar<'a> {
     task: &'a Task<'a>,
     setup: &'a Setup,
     history: &'a TaskHistory,
-    /// The last cutover or rollback.
+    /// The cutover or rollback whose state is that of the migration.
     last: Option<Cutover<'a>>,
     /// The task that the commands name. On the page of a reverse task, it is the task that was cut
     /// over.
@@ -189,7 +194,7 @@ impl Bar<'_> {
                 Step::Pending,
                 "Copies changed accounts, views and routines to the former source, for a rollback.",
             )
-        } else if self.history.commands.iter().any(is_applied_preparation) {
+        } else if self.history.is_prepared {
             (Step::Done, "Applied. Repeat it after a change of accounts, views or routines.")
         } else {
             (
@@ -387,9 +392,8 @@ fn phases(task: &Task, setup: &Setup) -> Vec<(&'static str, Step, String)> {
     phases.into_iter().flatten().map(|(title, (step, note))| (title, step, note)).collect()
 }
 
-fn is_applied_preparation(record: &AuditRecord) -> bool {
-    let is_dry_run = record.command.split(' ').any(|word| word == "--dry-run");
-    record.command.starts_with("prepare ") && !is_dry_run && record.outcome == "done"
+fn has_mirror(checklist: &pb::CutoverChecklist) -> bool {
+    checklist.items.iter().any(|item| item.name == Topic::Mirror.name())
 }
 
 /// For example `3 of 4 tables`.

@@ -4,7 +4,7 @@ use dm_cutover_machine::checklist::Topic;
 use dm_proto::pb;
 use maud::{Markup, html};
 
-use super::{DryRun, TaskHistory, checklist, report};
+use super::{Details, DryRun, TaskHistory, checklist, report};
 use crate::{
     action::{
         Action, Verb,
@@ -35,32 +35,42 @@ pub(super) struct Plan<'a> {
     action: Action,
     /// Whether a checklist for these options lets it start.
     may_start: bool,
+    /// There was a checklist, but what it has judged has changed since.
+    is_outdated: bool,
 }
 
 impl<'a> Plan<'a> {
-    /// `attempt`: an undone cutover that is newer than `dry_run`.
+    /// `attempt`: an undone cutover that is newer than the dry run.
     pub(super) fn new(
         task: &str,
         history: &'a TaskHistory,
-        dry_run: Option<&'a DryRun>,
+        details: &'a Details,
         attempt: Option<Cutover<'a>>,
     ) -> Self {
+        let dry_run = details.dry_run.as_deref();
         let checked = dry_run.and_then(|it| Some((it.response.checklist.as_ref()?, it.time_ms)));
         // The checklist that has refused the last attempt is newer than the dry run's, and replaces
         // it.
         let refused = attempt.and_then(|cutover| {
             Some((cutover.0.checklist.as_ref().filter(|list| !list.ready)?, cutover.began_at_ms()))
         });
+        let is_outdated = match attempt {
+            Some(attempt) if refused.is_some() => attempt.0.checklist_outdated,
+            Some(_) | None => details.is_dry_run_outdated,
+        };
         let action = dry_run
             .map_or_else(|| Action::on_task(&CUTOVER, task), |it| it.action.with_verb(&CUTOVER));
 
         Self {
             history,
             dry_run,
-            checklist: refused.or(checked),
+            checklist: if is_outdated { None } else { refused.or(checked) },
             // The leader remembers acceptances, so the next request does not repeat them.
             action: action.with("recompare", "").with("accept", "").with("revoke", ""),
-            may_start: refused.is_none() && checked.is_some_and(|(list, _)| list.may_start),
+            may_start: !is_outdated
+                && refused.is_none()
+                && checked.is_some_and(|(list, _)| list.may_start),
+            is_outdated,
         }
     }
 
@@ -125,6 +135,12 @@ impl<'a> Plan<'a> {
                 "Fix the blocking findings, and check again",
                 list.verdict.clone(),
             ),
+            None if self.is_outdated => (
+                Tone::Warn,
+                "Outdated",
+                "Check again before the cutover",
+                "The task or its servers have been changed since the last checklist.".to_owned(),
+            ),
             None if waiting_for.is_empty() => (
                 Tone::Neutral,
                 "Not checked",
@@ -141,7 +157,7 @@ impl<'a> Plan<'a> {
             ),
         };
 
-        let check = if self.dry_run.is_some() || self.checklist.is_some() {
+        let check = if self.dry_run.is_some() || self.checklist.is_some() || self.is_outdated {
             "Check again"
         } else {
             DRY_RUN.label

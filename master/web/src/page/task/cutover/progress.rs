@@ -3,13 +3,10 @@
 //!
 //! A *late write* is a write to the former primary after the commit point.
 
-use dm_cutover_machine::{
-    Step,
-    options::{BlockKind, TrafficCommand},
-};
+use dm_cutover_machine::options::{BlockKind, TrafficCommand};
 use dm_model::human::{UNKNOWN, millis};
 use dm_proto::{
-    cutover::{Direction, StepState},
+    cutover::{Direction, LateWrites, Moves, StepState},
     pb::{self, CutoverOp, CutoverStage},
 };
 use maud::{Markup, html};
@@ -59,8 +56,8 @@ pub(super) fn state(frame: &Frame, cutover: Cutover, command: &str) -> Markup {
     }
 }
 
-/// A cutover that is over, as one card.
-pub(super) fn outcome(frame: &Frame, cutover: Cutover) -> Markup {
+/// One of `moves` that has ended, as one card.
+pub(super) fn outcome(frame: &Frame, cutover: Cutover, moves: Moves) -> Markup {
     let status = cutover.0;
     let (tone, state) = cutover.appearance();
     let body = html! {
@@ -69,7 +66,7 @@ pub(super) fn outcome(frame: &Frame, cutover: Cutover) -> Markup {
             @for it in status.next_steps.iter().filter(|it| it.command.is_empty()) {
                 p { (ui::prose(&it.msg)) }
             }
-            @for it in status.all_findings() { (finding(frame, it)) }
+            @for it in &status.findings { div data-finding=(it.code) { (finding(frame, it)) } }
             details {
                 summary { "Steps and report" }
                 div.columns { (step_list(status)) (report::evidence(frame, cutover)) }
@@ -85,7 +82,8 @@ pub(super) fn outcome(frame: &Frame, cutover: Cutover) -> Markup {
         "Last cutover"
     };
 
-    ui::card("last", title, html! { (began(frame, cutover)) (ui::badge(tone, state)) }, body)
+    let id = if status.decides_primary && moves.attempt.is_some() { "committed" } else { "last" };
+    ui::card(id, title, html! { (began(frame, cutover)) (ui::badge(tone, state)) }, body)
 }
 
 pub(super) fn steps(cutover: Cutover) -> Markup {
@@ -166,16 +164,13 @@ fn measurements(frame: &Frame, cutover: Cutover) -> Markup {
             Some(BlockKind::External) => ("External", "you stop the application"),
         };
 
-    let watch = status
-        .steps
-        .iter()
-        .rfind(|step| step.name == Step::Watch.as_str())
-        .and_then(pb::CutoverStep::state);
-    let (late, note) = match watch {
-        _ if cutover.has_late_writes() => ("Found", "on the former primary"),
-        Some(StepState::Running) => ("None so far", "DM watches the former primary"),
-        Some(StepState::Done) => ("None seen", "DM no longer watches"),
-        _ => (UNKNOWN, "watched after the commit point"),
+    let (late, note) = match status.late_writes() {
+        Some(LateWrites::Found) => ("Found", "on the former primary"),
+        Some(LateWrites::Obsolete) => ("Found", "before the application moved back"),
+        Some(LateWrites::Watching) => ("None so far", "DM watches the former primary"),
+        Some(LateWrites::NoneSeen) => ("None seen", "DM no longer watches"),
+        Some(LateWrites::Unknown) => (UNKNOWN, "DM could not watch to the end"),
+        None => (UNKNOWN, "watched after the commit point"),
     };
 
     html! {

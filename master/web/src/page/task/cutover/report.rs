@@ -10,7 +10,10 @@ use dm_proto::{
 use maud::{Markup, html};
 
 use crate::{
-    action::{Action, verbs::cutover::DRY_RUN},
+    action::{
+        Action,
+        verbs::cutover::{CUTOVER_ID, DRY_RUN},
+    },
     format,
     frame::Frame,
     layout::{self, Kind},
@@ -91,6 +94,7 @@ pub(super) fn evidence(frame: &Frame, cutover: Cutover) -> Markup {
         Direction::Forward => ("Source", "Target"),
         Direction::Rollback => ("From", "To"),
     };
+    let url = |path| Url::new(path).with(CUTOVER_ID, &status.id.to_string());
     let is_committed = status.sources.iter().any(|it| !it.binlog.is_empty());
     html! {
         div.stack {
@@ -122,13 +126,13 @@ pub(super) fn evidence(frame: &Frame, cutover: Cutover) -> Markup {
             @if let Some(plan) = &status.repair_plan { (repair_plan::changes(plan)) }
             div.buttons {
                 @if is_committed && may_download(frame) {
-                    a.button href=(Url::new("cutover/validation").with("task", task)) data-report {
+                    a.button href=(url("cutover/validation").with("task", task)) data-report {
                         "Validation report"
                     }
                 }
                 (scripts(
                     frame,
-                    &Url::new("cutover/script"),
+                    &url("cutover/script"),
                     task,
                     status.scripts.iter().map(String::as_str),
                 ))

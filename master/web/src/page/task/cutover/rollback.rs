@@ -1,6 +1,6 @@
 //! After the commit point: the buttons that return to the former source, the lossless one first.
 
-use dm_proto::{cutover::Direction, pb::CutoverOp};
+use dm_proto::pb::{CutoverChecklist, CutoverOp};
 use maud::{Markup, html};
 
 use super::checklist;
@@ -68,25 +68,24 @@ pub(super) fn render(frame: &Frame, cutover: Cutover) -> Markup {
 }
 
 /// The checklist that has refused a rollback, as a form that repeats it with the findings that the
-/// user accepts.
-pub(super) fn checklist_form(frame: &Frame, cutover: Cutover) -> Option<Markup> {
-    let status = cutover.0;
-    let action = cutover.action(&ROLLBACK);
-    let is_offered = cutover.state().direction() == Direction::Rollback
-        && status.can_roll_back
-        && frame.offers(&action);
-    let list = status.checklist.as_ref().filter(|list| is_offered && !list.ready)?;
-    let tools = html! { span.muted { (list.verdict) } button.button { "Roll back again" } };
+/// user accepts. It is empty once that checklist is outdated.
+pub(super) fn checklist_form(frame: &Frame, attempt: Cutover) -> Markup {
+    let status = attempt.0;
+    let has_refused = |list: &&CutoverChecklist| !list.ready && !status.checklist_outdated;
+    let Some(list) = status.checklist.as_ref().filter(has_refused) else { return html! {} };
 
-    Some(html! {
+    let action = attempt.action(&ROLLBACK);
+    let is_offered = status.can_roll_back && frame.offers(&action);
+    let tools = html! {
+        span.muted { (list.verdict) }
+        @if is_offered { button.button { "Roll back again" } }
+    };
+    let items = checklist::items(frame, &status.task, list, is_offered.then_some(&action));
+
+    html! {
         form method="get" action=(Url::new("action")) {
             (form::hidden(action.url().params.iter()))
-            (ui::card(
-                "checklist",
-                "Checklist",
-                tools,
-                checklist::items(frame, &status.task, list, Some(&action)),
-            ))
+            (ui::card("refusal", "Checklist of that attempt", tools, items))
         }
-    })
+    }
 }

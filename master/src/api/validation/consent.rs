@@ -1,0 +1,163 @@
+//! The consent that a repair or a table copy needs in a reverse task.
+//!
+//! The target of such a task was the primary. DM watches it for late writes only for a while, so
+//! any row that only it has may be the only copy of one. The rows are shown first, and the request
+//! must be repeated with their ID.
+
+use dm_cutover_machine::Step;
+use dm_cutover_rules::rollback_plan::HEADER;
+use dm_model::{
+    SourceId, SubtaskId, TableName, TaskName,
+    error::{Class, Code, Level, Report, Retry, Scope},
+    human::plural,
+    shell_word,
+};
+use dm_proto::pb;
+use dm_state::State;
+use dm_store::validation::Selection;
+use dm_validation::record::{DifferenceKind, Loss, StoredDifference};
+
+use super::{
+    differences::UNRESOLVED,
+    listing::{Listing, describe},
+    records::Records,
+};
+use crate::{api::ApiError, context::Context, leader_state::LeaderState};
+
+const UNCONFIRMED: Code = Code::new(
+    64100,
+    Class::DmMaster,
+    Scope::NotSet,
+    Level::High,
+    "Write the values that the application needs to the primary. Then repeat the command with the \
+     `--lose` that it prints.",
+);
+
+const ONLY_COPY: &str = "That server was the primary, so this may be the only copy of a write that \
+                         reached it after the application had moved.";
+
+/// Collects the rows that one request would destroy.
+pub(super) struct Consent {
+    loss: Loss,
+    rows: Listing<pb::LostRow>,
+}
+
+/// Whether `task` replicates to a server from which a cutover or rollback has moved the
+/// application. The header outlives `cutover forget`, and the record an edit of the task file.
+pub(crate) fn is_needed(state: &State, task: &TaskName) -> bool {
+    let has_header = state.task(task).is_some_and(|it| it.config.as_str().starts_with(HEADER));
+    has_header
+        || state.cutovers().any(|record| {
+            record.opposite == *task
+                && record.cutover.has_entered(Step::Reverse)
+                && state.cutover_in_force(&record.cutover.task).is_some()
+        })
+}
+
+/// What the copy of these tables destroys, each named as in its source. Unlike a repair, a copy
+/// also replaces the rows that validation has not found yet, so it always needs consent.
+pub(crate) async fn of_table_copy(
+    context: &Context,
+    leading: &LeaderState,
+    request: &pb::OperateTableRequest,
+    tables: &[(&SubtaskId, &TableName)],
+) -> Result<pb::RowLoss, ApiError> {
+    let mut consent = Consent::new(&format!("copy {}", request.table));
+    for (id, table) in tables {
+        let sources = [id.source.to_string()];
+        for mut records in Records::of_task(context, leading, &request.task, &sources).await? {
+            let mut selection = Selection { states: Some(UNRESOLVED), ..Selection::default() };
+            while let Some(page) = records.next_page(&mut selection).await? {
+                for stored in page.iter().filter(|it| is_part_of(&it.difference.source, table)) {
+                    consent.add(&id.source, stored);
+                }
+            }
+        }
+    }
+
+    let warning = format!(
+        "The copy replaces all rows of the table in the task's target. Validation knows of {} \
+         there that the source lacks, and there may be more. {ONLY_COPY}",
+        plural(consent.loss.n_rows(), "row")
+    );
+    let words = [request.task.as_str(), &request.table].map(shell_word).join(" ");
+
+    Ok(consent.into_message(warning, &format!("dmctl table copy {words}"), &request.sources))
+}
+
+/// Fails unless `given`, the request's `--lose`, has the ID of `loss`.
+pub(crate) fn require(loss: Option<&pb::RowLoss>, given: &[String]) -> Result<(), ApiError> {
+    let Some(loss) = loss.filter(|loss| !given.contains(&loss.id)) else { return Ok(()) };
+    let message = if given.is_empty() {
+        "nothing was changed, because rows of the former primary would be lost"
+    } else {
+        "nothing was changed, because `--lose` is for other rows than those that would be lost now"
+    };
+
+    let fix = format!(
+        "Write the values that the application needs to the primary. To lose the others, run `{}`.",
+        loss.command
+    );
+    let report = Report::new(UNCONFIRMED, Retry::Never, message).with_workaround(fix);
+
+    Err(ApiError::LossNotConfirmed { report: report.to_string(), loss: Box::new(loss.clone()) })
+}
+
+impl Consent {
+    pub(super) fn new(subject: &str) -> Self {
+        Self { loss: Loss::new(subject), rows: Listing::default() }
+    }
+
+    pub(super) fn add(&mut self, source: &SourceId, stored: &StoredDifference) {
+        let Some(cells) = self.loss.add(&stored.difference) else { return };
+        let values: Vec<_> = cells
+            .iter()
+            .map(|cell| format!("{} = {}", cell.column, serde_json::json!(cell.to_text())))
+            .collect();
+
+        let is_deleted = stored.difference.kind == DifferenceKind::Extra;
+        let pb::ValidationError { dst_table, key, .. } = describe(source, stored);
+        self.rows.push(pb::LostRow {
+            table: dst_table,
+            key,
+            action: if is_deleted { "DELETE" } else { "UPDATE" }.to_owned(),
+            values: values.join(", "),
+        });
+    }
+
+    /// `None` if the repair only inserts rows.
+    pub(super) fn of_repair(self, request: &pb::RepairValidationRequest) -> Option<pb::RowLoss> {
+        if self.loss.n_rows() == 0 {
+            return None;
+        }
+
+        let warning = format!(
+            "The repair deletes or overwrites {} in the task's target. {ONLY_COPY}",
+            plural(self.loss.n_rows(), "row")
+        );
+        let ids: Vec<_> = request.ids.iter().map(u64::to_string).collect();
+        let chosen = if request.all { "--all".to_owned() } else { ids.join(" ") };
+        let command =
+            format!("dmctl validation repair {} {chosen}", shell_word(&request.task_name));
+
+        Some(self.into_message(warning, &command, &request.sources))
+    }
+
+    fn into_message(self, warning: String, command: &str, sources: &[String]) -> pb::RowLoss {
+        let id = self.loss.id(UNCONFIRMED.number);
+        let mut words = vec![command.to_owned()];
+        words.extend(sources.iter().map(|source| format!("-s {}", shell_word(source))));
+        words.push(format!("--lose {id}"));
+
+        let note = self.rows.note();
+        pb::RowLoss { id, warning, rows: self.rows.items, note, command: words.join(" ") }
+    }
+}
+
+/// `copied` can be a whole database. Replication may spell a name in another case than validation,
+/// and a row too many is harmless here.
+fn is_part_of(table: &TableName, copied: &TableName) -> bool {
+    let is_same = |a: &str, b: &str| a.to_lowercase() == b.to_lowercase();
+    is_same(&table.schema, &copied.schema)
+        && (copied.table.is_empty() || is_same(&table.table, &copied.table))
+}
