@@ -93,6 +93,12 @@ pub enum Error {
          --master), clear its data directory and start it with --join"
     )]
     DamagedLog(#[source] rocksdb::Error),
+    #[error(
+        "a record that was synced is damaged at offset {offset} of {path}; remove this master \
+         from the cluster (dmctl offline-member --master), clear its data directory and start it \
+         with --join"
+    )]
+    DamagedWal { path: PathBuf, offset: usize },
     #[error("cannot read the log database")]
     ReadLog(#[source] io::Error),
     #[error("log entry {index} is damaged")]
@@ -310,6 +316,7 @@ impl Coded for Error {
             Self::DamagedEntry { .. }
             | Self::Hole { .. }
             | Self::Damaged { .. }
+            | Self::DamagedWal { .. }
             | Self::DamagedLog(_) => DAMAGED_STORE,
             Self::ClusterExists { .. } | Self::NobodyAnswered | Self::JoinRefused(_) => JOIN,
             Self::Directory { .. } | Self::OpenLog(_) | Self::ReadLog(_) | Self::Write(_) => {

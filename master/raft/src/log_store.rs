@@ -17,6 +17,8 @@ pub(crate) mod cache;
 pub(crate) mod database;
 #[cfg(test)]
 mod tests;
+mod torn_write;
+mod wal;
 pub(crate) mod writer;
 
 use std::{

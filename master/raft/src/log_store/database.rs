@@ -1,9 +1,9 @@
 //! Opens and reads the RocksDB database of a Raft node. One column family holds the log entries by
 //! index, the other the vote and further metadata.
 //!
-//! A killed process may leave an incomplete record at the very end of the write-ahead log; recovery
-//! accepts it and refuses any other damage. Both column families are flushed together, so that
-//! neither keeps old write-ahead logs.
+//! A crash may leave a torn record at the very end of the write-ahead log, which `torn_write`
+//! removes; any other damage is refused. Both column families are flushed together, so that neither
+//! keeps old write-ahead logs.
 
 use std::{collections::BTreeMap, io, path::Path};
 
@@ -13,6 +13,7 @@ use rocksdb::{
     DBRecoveryMode, Direction, ErrorKind, IteratorMode, Options,
 };
 
+use super::torn_write;
 use crate::{
     entry_codec,
     error::{Corrupt, Error},
@@ -23,6 +24,8 @@ use crate::{
 const MIB: usize = 1024 * 1024;
 
 pub(crate) fn open(path: &Path) -> Result<DB, Error> {
+    torn_write::remove(path)?;
+
     let mut options = Options::default();
     options.create_if_missing(true);
     options.create_missing_column_families(true);

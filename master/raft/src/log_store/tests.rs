@@ -1,5 +1,6 @@
 mod damage;
 mod faults;
+mod power_cut;
 
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! The only thread that writes the Raft log and the vote to RocksDB. It takes all waiting jobs up
 //! to a limit, writes them in one synced batch, and then answers each. So when a job is answered,
-//! all earlier jobs are on disk.
+//! all earlier jobs are on disk. Recovery relies on the sync of every batch (see `wal`).
 //!
 //! After the first failed write every job gets an error and nothing is written any more. After a
 //! failed sync nobody knows what is on disk, and a second try might report success although data is

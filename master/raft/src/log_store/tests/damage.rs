@@ -25,7 +25,7 @@ async fn written(directory: &Path) {
     store.close();
 }
 
-fn files(directory: &Path, extension: &str) -> Vec<PathBuf> {
+pub(super) fn files(directory: &Path, extension: &str) -> Vec<PathBuf> {
     let all = fs::read_dir(directory.join("db")).unwrap().map(|item| item.unwrap().path());
     let mut found: Vec<_> =
         all.filter(|path| path.extension().is_some_and(|found| found == extension)).collect();
@@ -33,7 +33,7 @@ fn files(directory: &Path, extension: &str) -> Vec<PathBuf> {
     found
 }
 
-fn copy(from: &Path, to: &Path) {
+pub(super) fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for item in fs::read_dir(from).unwrap() {
         let path = item.unwrap().path();
@@ -105,7 +105,7 @@ async fn damage_of_the_write_ahead_log_is_refused() {
 
     // What a killed process leaves: an incomplete record that was never acknowledged.
     let torn = [bytes.as_slice(), &bytes[bytes.len() - 40..bytes.len() - 20]].concat();
-    refused(good.path(), &file, &torn, "torn record at the end").await;
+    assert!(!refused(good.path(), &file, &torn, "torn record at the end").await);
     assert!(!refused(good.path(), &file, &bytes, "nothing").await);
 }
 
