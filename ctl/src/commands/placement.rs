@@ -18,6 +18,9 @@ pub(super) async fn drain(globals: &Globals, name: String, cancel: bool) -> Resu
         "" => format!(
             "Worker {name} is drained, and gets no sources until `drain-worker {name} --cancel`."
         ),
+        sources if !response.msg.is_empty() => {
+            format!("Worker {name} gets no new sources, but still has {sources}.")
+        }
         sources => format!(
             "Worker {name} is draining, and still has {sources}. Follow it with: dmctl list-member"
         ),

@@ -62,7 +62,7 @@ pub(crate) fn list(
         members.push(Member::Proxy(proxies));
     }
     if request.why {
-        members.push(Member::Placement(placement::why(context, view)));
+        members.push(Member::Placement(placement::why(context, view, &request.names)));
     }
 
     let warnings = view.leading().map(|leading| {

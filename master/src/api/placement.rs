@@ -3,14 +3,21 @@
 //!
 //! The orders are only stored here. The scheduler moves the sources.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use dm_model::{SourceId, WorkerName, human};
+use dm_model::{SourceId, WorkerName, human, shell_word};
 use dm_proto::pb;
 use dm_state::{
     Command, Rejection, State,
     command::{BeginMove, SetDrained, SetRebalancing},
-    scheduler::{Explanation, Health, LeaderFacts, Millis, SchedulerView, explain, reach::Fitness},
+    scheduler::{
+        Explanation, Health, LeaderFacts, Millis, SchedulerView,
+        drain::{Shortfall, shortfall},
+        explain,
+        explain::no_room,
+        reach::Fitness,
+        view::SourceView,
+    },
 };
 use tokio::time::{Instant, timeout_at};
 
@@ -30,9 +37,10 @@ fn worker_name(name: &str) -> Result<WorkerName, Error> {
         .map_err(|_| Error::BadArgument { what: "worker name", text: name.to_owned() })
 }
 
-/// Orders all sources off a worker, or cancels that. Returns the sources that the worker still has.
+/// Orders all sources off a worker, or cancels that. Returns the sources that the worker still has,
+/// and in `msg` what stops because no other worker can take it over.
 pub(crate) async fn drain(
-    _context: &Context,
+    context: &Context,
     leading: &Arc<LeaderState>,
     request: pb::DrainWorkerRequest,
 ) -> Result<pb::DrainWorkerResponse, ApiError> {
@@ -45,11 +53,57 @@ pub(crate) async fn drain(
         .session_of(&name)
         .map(|session| state.sources_on(session.id).map(|source| source.id.to_string()));
 
+    let view = SchedulerView::of(&state, &facts_of(context, &state, leading));
+    let warning = if request.cancel { None } else { drain_warning(&state, &view, &name) };
+
     Ok(pb::DrainWorkerResponse {
         result: true,
-        msg: String::new(),
+        msg: warning.unwrap_or_default(),
         sources: carried.into_iter().flatten().collect(),
     })
+}
+
+/// What stops if `worker` is drained. `None` if the other workers can take over everything.
+fn drain_warning(state: &State, view: &SchedulerView, worker: &WorkerName) -> Option<String> {
+    let Shortfall { stranded, is_last } = shortfall(view, worker);
+    let subtasks = stranded.iter().flat_map(|source| state.subtasks_of_source(source));
+    let tasks: BTreeSet<_> = subtasks.filter(|it| !it.finished).map(|it| &it.id.task).collect();
+
+    let mut sentences = Vec::new();
+    if !stranded.is_empty() {
+        let sources = human::short_list(&stranded);
+        sentences.push(format!("No other worker can take over {sources} from {worker}."));
+    }
+    if !tasks.is_empty() {
+        sentences.push(format!(
+            "These tasks keep running only until {worker} ends, and do not continue when it \
+             restarts: {}.",
+            human::list(tasks)
+        ));
+    }
+    if is_last {
+        sentences.push("A new source gets no worker, so its tasks do not run.".to_owned());
+    }
+
+    (!sentences.is_empty()).then(|| {
+        format!(
+            "{} Start another dm-worker, or take the drain back with \
+             `dmctl drain-worker {} --cancel`.",
+            sentences.join(" "),
+            shell_word(worker.as_str())
+        )
+    })
+}
+
+/// What the leader knows of the workers besides the replicated state.
+fn facts_of(context: &Context, state: &State, leading: &LeaderState) -> LeaderFacts {
+    LeaderFacts {
+        // *Unsettled* sources are starting, copying or have an error, and are not moved to balance
+        // the load. `reach` says which workers can log in to which databases.
+        unsettled: unsettled(state, &leading.statuses),
+        reach: leading.logins.findings(),
+        ..leading.sessions.facts(state, now(), context.session_ttl).0
+    }
 }
 
 pub(crate) async fn transfer(
@@ -136,20 +190,13 @@ pub(crate) async fn rebalance(
 }
 
 /// Why every source is where it is, and what every worker may get, as far as this master knows.
-pub(super) fn why(context: &Context, read: &StateView) -> pb::ListPlacement {
+/// The workers in `names` also get the consequences of their drain.
+pub(super) fn why(context: &Context, read: &StateView, names: &[String]) -> pb::ListPlacement {
     let state = read.state();
     let leading = read.leading();
     let at = now();
-    let mut facts = leading.map_or_else(LeaderFacts::default, |leading| {
-        leading.sessions.facts(state, at, context.session_ttl).0
-    });
-
-    if let Some(leading) = leading {
-        // *Unsettled* sources are starting, copying or have an error, and are not moved to balance
-        // the load. `reach` says which workers can log in to which databases.
-        facts.unsettled = unsettled(state, &leading.statuses);
-        facts.reach = leading.logins.findings();
-    }
+    let facts =
+        leading.map_or_else(LeaderFacts::default, |leading| facts_of(context, state, leading));
 
     let view = SchedulerView::of(state, &facts);
     let sources = state
@@ -182,17 +229,19 @@ pub(super) fn why(context: &Context, read: &StateView) -> pb::ListPlacement {
                 .values()
                 .filter(|source| source.on.as_ref() == Some(&worker.name))
                 .count();
+            let is_named = names.iter().any(|name| name == worker.name.as_str());
             pb::PlacedWorker {
                 worker: worker.name.to_string(),
                 sources: i64::try_from(n_sources).unwrap_or(i64::MAX),
                 why: worker_reason(state, &view, &worker.name, leading, is_on, wait),
-                if_drained: None,
+                if_drained: is_named.then(|| drain_warning(state, &view, &worker.name)).flatten(),
             }
         })
         .collect();
 
     let rebalance = if is_on { "on" } else { "off" }.to_owned();
-    pb::ListPlacement { rebalance, sources, workers, no_room: None }
+    let no_room = no_room(&view, &SourceView::default()).map(|why| why.to_string());
+    pb::ListPlacement { rebalance, sources, workers, no_room }
 }
 
 fn source_reason(

@@ -103,7 +103,13 @@ impl ConsoleRequest {
     }
 
     pub(super) async fn members(&self) -> Result<Members, Failure> {
+        self.members_named(Vec::new()).await
+    }
+
+    /// No `names` stand for all members.
+    pub(super) async fn members_named(&self, names: Vec<String>) -> Result<Members, Failure> {
         let request = pb::ListMemberRequest {
+            names,
             leader: true,
             master: true,
             worker: true,
@@ -188,5 +194,6 @@ requests! {
     TransferLeader         TransferLeader         transfer_leader;
     DrainWorker            DrainWorker            drain_worker;
     TransferSource         TransferSource         transfer_source;
+    OperateSource          OperateSource          operate_source;
     OfflineMember          OfflineMember          offline_member;
 }

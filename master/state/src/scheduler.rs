@@ -12,6 +12,7 @@
 //! nothing has to be done, the plan is empty.
 
 pub mod departures;
+pub mod drain;
 pub mod expiry;
 pub mod explain;
 mod findings;

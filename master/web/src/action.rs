@@ -59,6 +59,7 @@ pub enum Request {
     TransferLeader(pb::TransferLeaderRequest),
     DrainWorker(pb::DrainWorkerRequest),
     TransferSource(pb::TransferSourceRequest),
+    OperateSource(pb::OperateSourceRequest),
     OfflineMember(pb::OfflineMemberRequest),
 }
 

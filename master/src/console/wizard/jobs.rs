@@ -12,7 +12,7 @@ use dm_migration::{
     draft::{Catalog, Draft, Login},
     start::{History, Intent, decide},
 };
-use dm_model::{TableName, error::Report};
+use dm_model::{TableName, error::Report, shell_word};
 use dm_precheck::{Check, CheckState, FindingCode, FindingLimits};
 use dm_preflight::{Passed, Server, Servers};
 use dm_proto::pb::{self, SourceOp, master_server::Master};
@@ -25,7 +25,7 @@ use crate::{console::visit::ConsoleRequest, context::Context, error::Error, jobs
 pub(super) async fn run(visit: &ConsoleRequest, job: Job, wizard: &mut Wizard) {
     match job {
         Job::Connect => Box::pin(connect(visit.context(), wizard)).await,
-        Job::Check => match Box::pin(review(visit.context(), &wizard.draft)).await {
+        Job::Check => match Box::pin(review(visit, &wizard.draft)).await {
             Ok(review) => wizard.review = Some(review),
             Err(error) => wizard.error = Some(error),
         },
@@ -110,7 +110,8 @@ async fn add_tables(
 
 /// Checks the draft. Fails only for an error in the user's options; problems of the servers become
 /// findings of the review.
-async fn review(context: &Context, draft: &Draft) -> Result<Review, Report> {
+async fn review(visit: &ConsoleRequest, draft: &Draft) -> Result<Review, Report> {
+    let context = visit.context();
     let migration = plan(context, draft)?;
     let mut review = Review::new(draft, &migration, &context.cluster.client_addresses().join(","))?;
     review.findings = match Box::pin(preflight(context, draft, migration)).await {
@@ -130,9 +131,25 @@ async fn review(context: &Context, draft: &Draft) -> Result<Review, Report> {
         }
         Err(error) => vec![error.into()],
     };
+    review.findings.extend(require_worker(visit).await.err());
     review.findings.sort_by_key(|finding| finding.severity);
 
     Ok(review)
+}
+
+/// `start-task` accepts a task whose source has no worker, but nothing would be copied.
+async fn require_worker(visit: &ConsoleRequest) -> Result<(), Finding> {
+    let members = visit.members().await.map_err(|failure| Finding::parse(&failure.text))?;
+    let Some(why) = members.no_room() else { return Ok(()) };
+
+    let masters = shell_word(&visit.context().cluster.client_addresses().join(","));
+    Err(Finding {
+        fix: format!(
+            "Cancel a drain on the Cluster page, or start a worker, and then check again:\n\
+             dm-worker --join={masters}"
+        ),
+        ..Finding::parse(&format!("a new source would get no dm-worker: {why}"))
+    })
 }
 
 /// The wizard never replaces a task or a source.
@@ -142,12 +159,17 @@ fn plan(context: &Context, draft: &Draft) -> Result<Migration, Report> {
     if state.tasks().any(|task| task.name.as_str() == migration.name) {
         return Err(refusal(NAME_IN_USE, format!("task `{}` exists already", migration.name)));
     }
-    if let Some(source) = migration
-        .sources
-        .iter()
-        .find(|new| state.sources().any(|stored| stored.id.as_str() == new.id))
-    {
-        return Err(refusal(NAME_IN_USE, format!("source `{}` exists already", source.id)));
+    let is_named = |id: &str| migration.sources.iter().any(|new| new.id == id);
+    if let Some(id) = state.sources().map(|stored| &stored.id).find(|it| is_named(it.as_str())) {
+        let text = match state.subtasks_of_source(id).next() {
+            Some(_) => format!("source `{id}` exists already"),
+            None => format!(
+                "source `{id}` exists already, but has no task. Remove it on the Cluster page, \
+                 or with `dmctl operate-source stop {}`",
+                shell_word(id.as_str())
+            ),
+        };
+        return Err(refusal(NAME_IN_USE, text));
     }
 
     Ok(migration)
@@ -245,6 +267,7 @@ fn findings(check: &Check) -> Vec<Finding> {
 /// removed.
 async fn start(visit: &ConsoleRequest, draft: &Draft) -> Result<(), Finding> {
     let migration = plan(visit.context(), draft)?;
+    require_worker(visit).await?;
     let (Files { sources, task }, _) =
         Box::pin(preflight(visit.context(), draft, migration)).await?;
     operate_sources(visit, SourceOp::StartSource, sources.clone()).await?;

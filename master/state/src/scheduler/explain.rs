@@ -8,7 +8,7 @@ use dm_model::{SourceId, WorkerName};
 
 use super::{
     plan::{Move, PlacementStep, Reason},
-    view::{Health, SchedulerView},
+    view::{Health, SchedulerView, SourceView},
 };
 
 impl Move {
@@ -111,26 +111,28 @@ pub fn explain(view: &SchedulerView, source: &SourceId) -> Explanation {
             Explanation::Moving { from, to: to.clone(), n_owned: source.n_owned }
         }
         (Some((worker, health)), None) => Explanation::Assigned { worker, health },
-        (None, _) if view.workers.is_empty() => Explanation::NoWorker,
-        (None, _) => {
-            let loads = super::placement::Loads::of(view);
-            if loads.choose(view, source).is_some() {
-                return Explanation::AboutToBePlaced;
-            }
-
-            let count =
-                |health| view.workers.values().filter(|worker| worker.health == health).count();
-
-            Explanation::NoRoom {
-                // `choose` would have picked any healthy worker with room, so all healthy ones are
-                // at their capacity.
-                n_full: count(Health::Healthy),
-                n_suspect: count(Health::Suspect),
-                n_draining: count(Health::Draining),
-                n_lost: count(Health::Lost),
-            }
-        }
+        (None, _) => no_room(view, source).unwrap_or(Explanation::AboutToBePlaced),
     }
+}
+
+/// Why no worker can take `source`, which has none. The default view stands for a new source.
+pub fn no_room(view: &SchedulerView, source: &SourceView) -> Option<Explanation> {
+    if view.workers.is_empty() {
+        return Some(Explanation::NoWorker);
+    }
+    if super::placement::Loads::of(view).choose(view, source).is_some() {
+        return None;
+    }
+
+    let count = |health| view.workers.values().filter(|worker| worker.health == health).count();
+    Some(Explanation::NoRoom {
+        // `choose` would have picked any healthy worker with room, so all healthy ones are at their
+        // capacity.
+        n_full: count(Health::Healthy),
+        n_suspect: count(Health::Suspect),
+        n_draining: count(Health::Draining),
+        n_lost: count(Health::Lost),
+    })
 }
 
 impl fmt::Display for Explanation {

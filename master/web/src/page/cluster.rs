@@ -49,6 +49,16 @@ impl From<pb::ListMemberResponse> for Members {
 }
 
 impl Members {
+    /// Why a new source would get no worker.
+    pub fn no_room(&self) -> Option<&str> {
+        self.placement.no_room.as_deref()
+    }
+
+    /// What stops if `worker` is drained. The request must have named that worker.
+    pub fn drain_warning(&self, worker: &str) -> Option<&str> {
+        self.placement.workers.iter().find(|it| it.worker == worker)?.if_drained.as_deref()
+    }
+
     /// The workers to which a source can move.
     pub fn workers_for(&self, source: &str) -> Vec<String> {
         // An unhealthy worker may be cut off only from the servers of other sources. So it is
@@ -284,6 +294,12 @@ fn sources(frame: &Frame, members: &Members, status: &pb::QueryStatusListRespons
                                 (ui::button(
                                     frame,
                                     &Action::new(&verbs::MOVE).with("source", source),
+                                ))
+                            }
+                            @if one.sub_task_status.is_empty() {
+                                (ui::button(
+                                    frame,
+                                    &Action::new(&verbs::REMOVE_SOURCE).with("source", source),
                                 ))
                             }
                         }
