@@ -1,4 +1,4 @@
-//! Lists the pages of the manual with their text, for the console.
+//! Lists the pages of the manual, and the scripts that they link to, for the console.
 
 use std::{env, error::Error, fs, path::Path};
 
@@ -15,7 +15,7 @@ fn main() -> Result<(), Box<dyn Error>> {
             for entry in fs::read_dir(path)? {
                 paths.push(entry?.path());
             }
-        } else if path.extension().is_some_and(|it| it == "md") {
+        } else if path.extension().is_some_and(|it| it == "md" || it == "sh") {
             pages
                 .push((path.strip_prefix(docs)?.display().to_string(), fs::read_to_string(&path)?));
         }

@@ -20,11 +20,12 @@ const ANY: &str = "7007";
 const PROSE: [&str; 6] = ["does ", "starts ", "was ", "reads ", "cannot ", "cutover checks "];
 
 /// How the audit log names requests that dmctl has no command for.
-const WITHOUT_COMMAND: [&str; 11] = [
+const WITHOUT_COMMAND: [&str; 12] = [
     "cancel-check-statements",
     "change-sources",
     "create-task",
     "delete-task",
+    "download-script",
     "enable-source",
     "operate-table add",
     "operate-task",

@@ -4,7 +4,10 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-use dm_model::UnixMillis;
+use dm_model::{
+    UnixMillis,
+    error::{Class, Code, Level, Scope},
+};
 use serde::{Deserialize, Serialize};
 
 use crate::role::Role;
@@ -14,6 +17,22 @@ pub const MAX_RECORDS: usize = 10_000;
 /// [Unprivileged](Record::is_unprivileged) records have their own quota, so that a viewer or a
 /// proxy cannot flush the log.
 pub const MAX_UNPRIVILEGED: usize = 1_000;
+
+// How a cutover or rollback has ended. These are codes, and not variants of `Outcome`, because
+// masters of an earlier release must be able to read the records.
+const REFUSED: Code = code(
+    61050,
+    "Run the command with `--dry-run`, and fix or accept each finding that blocks. \
+     Then repeat it.",
+);
+const UNDONE: Code =
+    code(61051, "`dmctl cutover status TASK` shows the cause of the task's last attempt.");
+const FORGOTTEN: Code =
+    code(61052, "Check on the servers which of them the application can write to.");
+
+const fn code(number: u32, workaround: &'static str) -> Code {
+    Code::new(number, Class::DmMaster, Scope::Internal, Level::Medium, workaround)
+}
 
 /// How a request reached a master.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -48,11 +67,20 @@ pub enum Outcome {
 }
 
 impl Outcome {
+    /// The checklist has blocked a cutover or rollback, or its dry run.
+    pub const REFUSED: Self = Self::Failed(REFUSED.number);
+    /// A cutover or rollback has ended before its commit point for any other reason.
+    pub const UNDONE: Self = Self::Failed(UNDONE.number);
+    /// The record of a cutover or rollback was deleted before it had ended.
+    pub const FORGOTTEN: Self = Self::Failed(FORGOTTEN.number);
+
     /// The name that users see.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Started => "started",
             Self::Done => "done",
+            Self::REFUSED => "refused",
+            Self::UNDONE => "undone",
             Self::Failed(_) => "failed",
             Self::Denied => "denied",
         }

@@ -3,6 +3,8 @@
 //!
 //! A cluster is *open* if every client that can connect is an admin.
 
+pub(crate) mod cutovers;
+
 use dm_access::{
     Change, Digest, Policy, Role, RuleError,
     audit::{Outcome, Record},
@@ -13,7 +15,7 @@ use dm_proto::{
     cluster::AuditOutcome,
     pb::{self, AccessOp},
 };
-use dm_state::{Command, Rejection, command::ChangeAccess};
+use dm_state::{Command, Rejection, State, command::ChangeAccess};
 
 use super::{ApiError, StateView, backup, client_seq};
 use crate::{
@@ -144,15 +146,18 @@ pub(crate) fn audit(
     let found = view.state().audit_log().search(&request.task, &request.search);
     let total = u32::try_from(found.len()).unwrap_or(u32::MAX);
     let limit = if request.limit == 0 { DEFAULT_LIMIT } else { request.limit };
-    let records =
-        found.into_iter().skip(request.offset as usize).take(limit as usize).map(message).collect();
+    let shown = found.into_iter().skip(request.offset as usize).take(limit as usize);
+    let records = shown.map(|record| message(view.state(), record)).collect();
     Ok(pb::ListAuditResponse { result: true, msg: view.note(), records, total })
 }
 
-fn message(record: &Record) -> pb::AuditRecord {
-    let outcome = match record.outcome {
+fn message(state: &State, record: &Record) -> pb::AuditRecord {
+    let present = cutovers::present_outcome(state, record);
+    let outcome = match present {
         Outcome::Started => AuditOutcome::Started,
         Outcome::Done => AuditOutcome::Done,
+        Outcome::REFUSED => AuditOutcome::Refused,
+        Outcome::UNDONE => AuditOutcome::Undone,
         Outcome::Failed(_) => AuditOutcome::Failed,
         Outcome::Denied => AuditOutcome::Denied,
     };
@@ -167,6 +172,6 @@ fn message(record: &Record) -> pb::AuditRecord {
         command: record.command.clone(),
         task: record.task.clone(),
         outcome: outcome.into(),
-        error_code: record.outcome.code(),
+        error_code: present.code(),
     }
 }

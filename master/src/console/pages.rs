@@ -1,10 +1,13 @@
 //! The web console's pages about the whole cluster: the list of tasks, the members, the history of
 //! commands (the audit log), and the manual.
 
+use std::path::Path;
+
 use axum::{
     http::Uri,
-    response::{Html, Response},
+    response::{Html, IntoResponse, Response},
 };
+use dm_model::TaskName;
 use dm_proto::pb::{self, master_server::Master};
 use dm_web::{
     frame::Frame,
@@ -15,7 +18,7 @@ use dm_web::{
 
 use super::{cutover, failure::Failure, visit::ConsoleRequest};
 
-/// The path below `docs/` and the Markdown of each page; see build.rs.
+/// The path below `docs/` and the text of each page and script; see build.rs.
 static MANUAL: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/manual.rs"));
 
 pub(super) async fn overview(visit: ConsoleRequest) -> Response {
@@ -42,9 +45,15 @@ pub(super) async fn history(visit: ConsoleRequest) -> Response {
         }
         audit => audit,
     };
-    visit.respond(
-        audit.map(|audit| Html(page::history::render(&visit.frame_after(&audit.msg), &audit))),
-    )
+
+    let state = visit.context().cluster.local();
+    let has_page = |name: &str| {
+        TaskName::parse(name)
+            .is_ok_and(|task| state.task(&task).is_some() || state.last_move(&task).is_some())
+    };
+    visit.respond(audit.map(|audit| {
+        Html(page::history::render(&visit.frame_after(&audit.msg), &audit, &has_page))
+    }))
 }
 
 pub(super) async fn manual(visit: ConsoleRequest, uri: Uri) -> Response {
@@ -57,6 +66,12 @@ pub(super) async fn manual(visit: ConsoleRequest, uri: Uri) -> Response {
         .iter()
         .find(|it| it.0 == path)
         .ok_or_else(|| Failure::not_found("this page of the manual"));
+    if let Ok((path, script)) = page
+        && Path::new(path).extension().is_some_and(|it| it == "sh")
+    {
+        return (*script).into_response();
+    }
+
     let frame = Frame { url: Url::new("manual/"), ..visit.frame() };
 
     // The table of contents ends where the developers' pages begin.

@@ -3,6 +3,7 @@
 //! Without the first entry the command does not run. Records that need not or cannot be committed
 //! at once wait in a backlog in memory. Each record also goes to this master's log file.
 
+pub(super) mod scripts;
 pub mod summary;
 
 use std::time::Duration;
@@ -21,9 +22,11 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 use tracing::info;
 
+use self::summary::Answer;
 pub(super) use self::summary::outcome;
 use super::ApiService;
 use crate::{
+    api::access::cutovers,
     authorization::{Caller, Rpc},
     cluster::cluster_version,
     context::Context,
@@ -39,6 +42,10 @@ const BACKLOG_PAUSE: Duration = Duration::from_millis(100);
 /// These commands are how an operator fixes a cluster whose leader is slow to commit, so they run
 /// even if their first record cannot be committed.
 const REPAIRS: [&str; 3] = ["transfer_leader", "operate_leader", "offline_member"];
+/// These commands can replace or delete the record of a cutover, so its outcome is stored first.
+const REPLACE_CUTOVERS: [&str; 3] = ["start_cutover", "rollback", "operate_cutover"];
+/// How often the leader looks for cutovers that have ended.
+const CONCLUDE_PERIOD: Duration = Duration::from_secs(1);
 
 /// A command whose result is still to be recorded. `None` if the request is not audited.
 #[must_use]
@@ -53,6 +60,9 @@ impl Audit {
         request: &impl Message,
     ) -> Result<Self, Error> {
         let Some(record) = new_record(caller, method, request) else { return Ok(Self(None)) };
+        if REPLACE_CUTOVERS.contains(&method) {
+            cutovers::conclude(context).await.iter().for_each(log);
+        }
         log(&record);
 
         if REPAIRS.contains(&method) {
@@ -83,10 +93,15 @@ impl Audit {
         Ok(Self(Some(record)))
     }
 
-    pub(super) async fn finish(self, context: &Context, outcome: Outcome) {
-        if let Some(record) = self.0.map(|record| Record { outcome, ..record }) {
-            log(&record);
-            replicate_or_defer(context, record).await;
+    pub(super) async fn finish(self, context: &Context, answer: impl Into<Answer>) {
+        let Some(record) = self.0 else { return };
+        match answer.into() {
+            Answer::Ended(outcome) => {
+                let record = Record { outcome, ..record };
+                log(&record);
+                replicate_or_defer(context, record).await;
+            }
+            Answer::Continues { cutover } => cutovers::link(context, record, cutover).await,
         }
     }
 }
@@ -122,7 +137,7 @@ pub(super) fn record_later(
     conclude_later(context, Record { outcome, ..started(caller, command, task.to_owned()) });
 }
 
-/// Replicates the backlog until `stop`.
+/// Replicates the backlog, and completes the records of cutovers that have ended, until `stop`.
 pub(crate) async fn drain_backlog(context: Context, stop: CancellationToken) {
     let drain = async {
         loop {
@@ -133,7 +148,14 @@ pub(crate) async fn drain_backlog(context: Context, stop: CancellationToken) {
             }
         }
     };
-    stop.run_until_cancelled(drain).await;
+    let conclude = async {
+        loop {
+            sleep(CONCLUDE_PERIOD).await;
+            cutovers::conclude(&context).await.iter().for_each(log);
+        }
+    };
+
+    stop.run_until_cancelled(futures::future::join(drain, conclude)).await;
 }
 
 fn new_record(caller: &Caller, method: &str, request: &impl Message) -> Option<Record> {

@@ -11,7 +11,7 @@ use std::sync::LazyLock;
 
 use dm_access::audit::Outcome;
 use dm_model::shell_word;
-use dm_proto::error_text;
+use dm_proto::{error_text, pb};
 use prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, FieldDescriptor, MethodDescriptor, Value};
 use serde::Deserialize;
@@ -19,7 +19,7 @@ use serde::Deserialize;
 /// Fields that are shown as arguments. For a task or source file, that is only its name.
 const ARGUMENTS: &[&str] = &[
     "task", "taskName", "name", "config", "source", "sourceID", "worker", "ID", "key", "errId",
-    "ids",
+    "ids", "script",
 ];
 
 /// String fields that are shown as flags, as all numbers and switches are.
@@ -118,7 +118,6 @@ const SPELLINGS: &[(&str, &str)] = &[
     ("check-cutover", "cutover --dry-run"),
     ("check-rollback", "rollback --dry-run"),
     ("start-cutover", "cutover"),
-    ("follow-cutover", "cutover status"),
     ("operate-cutover abort-cutover", "cutover abort"),
     ("operate-cutover continue-cutover", "cutover continue"),
     ("operate-cutover forget-cutover", "cutover forget"),
@@ -137,11 +136,26 @@ pub struct Summary {
     pub(super) task: String,
 }
 
+/// What a response says about its command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Answer {
+    Ended(Outcome),
+    /// The command has begun or discarded the cutover with this ID, and ends with it.
+    Continues {
+        cutover: u64,
+    },
+}
+
+impl From<Outcome> for Answer {
+    fn from(outcome: Outcome) -> Self {
+        Self::Ended(outcome)
+    }
+}
+
 /// Describes an encoded request of `method`, such as `operate_task`. `None` if it neither writes
 /// nor exports secrets.
 pub fn of_request(method: &str, request: &[u8]) -> Option<Summary> {
     let mut verb = method.replace('_', "-");
-    let mut has_files = false;
     let mut arguments = Vec::new();
     let mut flags = Vec::new();
     let mut task = String::new();
@@ -161,7 +175,12 @@ pub fn of_request(method: &str, request: &[u8]) -> Option<Summary> {
             "lose" if method.ends_with("_cutover") => {}
             "rehearse" if method != "start_cutover" => {}
             "rehearse" => verb = format!("{verb} rehearse"),
-            "withFiles" => has_files = true,
+            "withFiles" => "download-scripts".clone_into(&mut verb),
+            "script" if text.is_empty() => return None,
+            "script" if verb == "download-scripts" => {
+                "download-script".clone_into(&mut verb);
+                arguments.push(shell_word(&text));
+            }
             "op" => verb = format!("{verb} {text}"),
             "cancel" if method == "check_statements" => verb = format!("cancel-{verb}"),
             // Only `migrate` sends these: `update-task` has no such flags.
@@ -205,7 +224,7 @@ pub fn of_request(method: &str, request: &[u8]) -> Option<Summary> {
 
     // Following a cutover only reads. It is audited only if it fetches the cutover's stored
     // scripts, which contain password hashes.
-    if LISTINGS.contains(&verb.as_str()) || (method == "follow_cutover" && !has_files) {
+    if LISTINGS.contains(&verb.as_str()) || verb == "follow-cutover" {
         return None;
     }
 
@@ -237,12 +256,29 @@ fn option(flag: &str, value: &str) -> String {
     if value.is_empty() { flag } else { format!("{flag} {}", shell_word(value)) }
 }
 
-/// A command has failed if its response, or the part for any source, has `result: false`.
-pub(crate) fn outcome(method: &str, response: &impl Message) -> Outcome {
+/// A command has failed if its response, or the part for any source, has `result: false`. A dry run
+/// is refused if its checklist would refuse the cutover.
+pub(crate) fn outcome(method: &str, response: &impl Message) -> Answer {
     let bytes = response.encode_to_vec();
     let message = descriptor(method)
         .and_then(|method| DynamicMessage::decode(method.output(), &bytes[..]).ok());
-    message.as_ref().and_then(first_failure).unwrap_or(Outcome::Done)
+    if let Some(failure) = message.as_ref().and_then(first_failure) {
+        return failure.into();
+    }
+
+    let answer = match method {
+        "start_cutover" | "rollback" => pb::CutoverResponse::decode(&bytes[..])
+            .ok()
+            .and_then(|response| response.cutover)
+            .map(|status| Answer::Continues { cutover: status.id }),
+        "check_cutover" | "check_rollback" => pb::CheckCutoverResponse::decode(&bytes[..])
+            .ok()
+            .and_then(|response| response.checklist)
+            .filter(|checklist| !checklist.ready && !checklist.may_start)
+            .map(|_| Outcome::REFUSED.into()),
+        _ => None,
+    };
+    answer.unwrap_or(Answer::Ended(Outcome::Done))
 }
 
 /// The outcome for an error text in DM's format.
@@ -341,8 +377,6 @@ fn kebab_case(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use dm_proto::pb;
-
     use super::*;
 
     fn command(method: &str, request: impl Message) -> String {
@@ -404,6 +438,25 @@ mod tests {
     }
 
     #[test]
+    fn following_a_cutover_is_audited_only_as_the_download_of_its_scripts() {
+        for (with_files, script, expected) in [
+            (false, None, ""),
+            (false, Some("accounts"), ""),
+            (true, Some(""), ""),
+            (true, None, "download-scripts shop [shop]"),
+            (true, Some("accounts"), "download-script shop accounts [shop]"),
+        ] {
+            let request = pb::FollowCutoverRequest {
+                task: "shop".into(),
+                with_files,
+                script: script.map(str::to_owned),
+                ..Default::default()
+            };
+            assert_eq!(command("follow_cutover", request), expected);
+        }
+    }
+
+    #[test]
     fn a_failure_on_one_source_is_a_failure() {
         let sources = vec![pb::CommonWorkerResponse {
             msg: "[code=38033:class=x]".into(),
@@ -411,10 +464,10 @@ mod tests {
         }];
 
         let response = pb::OperateTaskResponse { result: true, ..Default::default() };
-        assert_eq!(outcome("operate_task", &response), Outcome::Done);
+        assert_eq!(outcome("operate_task", &response), Outcome::Done.into());
         assert_eq!(
             outcome("operate_task", &pb::OperateTaskResponse { sources, ..response }),
-            Outcome::Failed(38033)
+            Outcome::Failed(38033).into()
         );
     }
 }

@@ -12,8 +12,13 @@ use crate::{
     url::Url,
 };
 
-/// `audit` is the page of records that the address asks for.
-pub fn render(frame: &Frame, audit: &pb::ListAuditResponse) -> String {
+/// `audit` is the page of records that the address asks for. Records outlive their tasks, so only a
+/// task that `has_page` gets a link.
+pub fn render(
+    frame: &Frame,
+    audit: &pb::ListAuditResponse,
+    has_page: &dyn Fn(&str) -> bool,
+) -> String {
     let listing = Listing::new(&frame.url);
     let records = html! {
         @if audit.total == 0 && frame.param("q").is_empty() {
@@ -30,7 +35,7 @@ pub fn render(frame: &Frame, audit: &pb::ListAuditResponse) -> String {
                         th.num { "Time (UTC)" }
                     }
                 }
-                tbody { @for record in &audit.records { (row(frame, record)) } }
+                tbody { @for record in &audit.records { (row(frame, record, has_page)) } }
             }
             (listing.pager(audit.total as usize))
         }
@@ -53,24 +58,31 @@ pub fn render(frame: &Frame, audit: &pb::ListAuditResponse) -> String {
     layout::document(frame, Kind::Live, "History", body)
 }
 
-fn row(frame: &Frame, record: &pb::AuditRecord) -> Markup {
-    let tone = match record.outcome() {
+/// The colour of a command's result.
+pub(super) fn tone(record: &pb::AuditRecord) -> Tone {
+    match record.outcome() {
         Some(AuditOutcome::Done) => Tone::Good,
         Some(AuditOutcome::Started) => Tone::Busy,
         Some(AuditOutcome::Denied | AuditOutcome::Refused | AuditOutcome::Undone) => Tone::Warn,
         Some(AuditOutcome::Failed) | None => Tone::Bad,
-    };
+    }
+}
 
+fn row(frame: &Frame, record: &pb::AuditRecord, has_page: &dyn Fn(&str) -> bool) -> Markup {
     html! {
         tr data-audit=(record.outcome) {
             th.mono scope="row" { (ui::unbroken(&record.command)) }
             td data-label="Result" {
-                (ui::badge(tone, &format::sentence(&record.outcome)))
-                @if record.error_code != 0 { small { "Error " (record.error_code) } }
+                (ui::badge(tone(record), &format::sentence(&record.outcome)))
+                @if record.error_code != 0 {
+                    small { (ui::manual::error_code(record.error_code.cast_signed())) }
+                }
             }
             td data-label="Task" {
-                @if !record.task.is_empty() {
+                @if has_page(&record.task) {
                     a href=(Url::task(&record.task, "")) { (record.task) }
+                } @else {
+                    (record.task)
                 }
             }
             td data-label="Caller" { (record.caller) small { (record.role) } }

@@ -10,6 +10,7 @@ use super::TaskHistory;
 use crate::{
     format,
     frame::Frame,
+    page,
     ui::{
         self, Tone,
         chart::{Chart, Event, Measure},
@@ -62,7 +63,11 @@ pub(super) fn events(history: &TaskHistory) -> Vec<Event> {
 
     let commands = history.commands.iter().map(|record| Event {
         time_ms: record.time_ms,
-        tone: Tone::Neutral,
+        // Most commands succeed, so only the others get a colour.
+        tone: match page::history::tone(record) {
+            Tone::Good => Tone::Neutral,
+            other => other,
+        },
         kind: "Command".to_owned(),
         is_ddl: false,
         origin: record.caller.clone(),
