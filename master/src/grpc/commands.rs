@@ -127,7 +127,7 @@ commands! {
     Throttle       Operator write throttle(ThrottleRequest) -> ThrottleResponse
         = task::throttle::set;
     OperateTask    Operator write operate_task(OperateTaskRequest) -> OperateTaskResponse
-        = task::operate;
+        = task::relapse::operate;
     CheckTask      Operator query check_task(CheckTaskRequest) -> CheckTaskResponse
         = start_task::check;
     CheckProgress  Viewer   read  check_progress(CheckProgressRequest) -> CheckProgressResponse
@@ -214,7 +214,7 @@ commands! {
     OperateCutover Admin write operate_cutover(OperateCutoverRequest) -> CutoverResponse
         = cutover::operate;
     FollowCutover Admin write follow_cutover(FollowCutoverRequest) -> CutoverResponse
-        = cutover::follow;
+        = audit::scripts::follow;
     ListCutovers Viewer read list_cutovers(ListCutoversRequest) -> ListCutoversResponse
         = cutover::list;
 
