@@ -17,6 +17,7 @@ mod last_shard;
 mod members;
 mod refusal;
 mod replace;
+mod reversal;
 mod unlock;
 mod view;
 

@@ -37,7 +37,7 @@ pub use self::error::Error;
 pub use self::history::History;
 pub use self::join::{Conflict, TableMismatch, join};
 pub use self::locks::Locks;
-pub use self::operator::{DdlKind, DdlProgress, Grid, LockView, Mode, Shard, Unlock};
+pub use self::operator::{DdlKind, DdlProgress, Grid, LockView, Mode, Reversal, Shard, Unlock};
 pub use self::protocol::{
     Announcement, Execution, Inspection, LockAnswer, Member, MemberState, MergedTable, PendingCopy,
     PresentDefinition, Reconciliation, Record, ShardReport, ShardStatus, Survey, SurveyRequest,

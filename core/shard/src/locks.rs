@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
 use crate::group::{Group, Members, TaskSettings, converge};
-use crate::operator::{DataLoss, Grid, LockView, Mode, Unlock, shortened};
+use crate::operator::{DataLoss, Grid, LockView, Mode, Reversal, Unlock, shortened};
 use crate::protocol::{LockAnswer, Member, MemberState, MergedTable, ShardReport};
 use crate::report_history::{Provenance, ReportIds};
 
@@ -176,6 +176,11 @@ impl Locks {
     /// Sorted by target.
     pub fn list(&self) -> Vec<LockView> {
         self.groups.values().filter_map(Group::view).collect()
+    }
+
+    /// How the shards that wait in the lock of `target` can take their DDL back without a loss.
+    pub fn reversal(&self, target: &TableName) -> Option<Reversal> {
+        self.groups.get(&target.to_string())?.reversal(&self.task)
     }
 
     /// The grid of each lock in [`list`](Self::list).

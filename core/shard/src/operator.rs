@@ -75,6 +75,15 @@ pub(crate) enum Disagreement {
     OtherDdl,
 }
 
+/// How the waiting shards of a merged table take their DDL back.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Reversal {
+    /// Each shard with the statement to run in its source.
+    pub statements: Vec<(Shard, String)>,
+    /// The lock has found that it cannot end by itself, even in a task whose locks converge.
+    pub is_convergence_refused: bool,
+}
+
 /// The progress of each shard of a merged table in each of its pending DDLs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Grid {

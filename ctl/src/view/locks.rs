@@ -1,7 +1,7 @@
 //! The answer of `shard-ddl-lock`: one line for each lock, and below them what each waits for.
 
 use dm_model::human;
-use dm_proto::pb::{DdlLock, MissingSource, ShowDdlLocksResponse};
+use dm_proto::pb::{DdlLock, DdlReversal, MissingSource, ShowDdlLocksResponse};
 
 use super::{
     error,
@@ -51,10 +51,28 @@ fn details(lock: &DdlLock) -> String {
             )
         },
     ));
+    lines.extend(lock.reversal.as_ref().map(reversal));
 
     lines.extend(lock.since.is_empty().then(|| "no shard is waiting for this lock".to_owned()));
     lines.push(format!("last resort, cannot be undone (try --dry-run first): {}", lock.command));
     list(&lock.id, lines)
+}
+
+fn reversal(reversal: &DdlReversal) -> String {
+    let mut lines = vec!["if the rename was a mistake, rename back instead:".to_owned()];
+    for source in &reversal.sources {
+        lines.push(format!("on {} ({}), unless it has already run:", source.server, source.source));
+        lines.extend(source.statements.iter().map(|sql| format!("  {sql};")));
+    }
+
+    lines.push(if reversal.commands.is_empty() {
+        "DM then copies these shards again, and the lock ends".to_owned()
+    } else {
+        "then copy these shards again:".to_owned()
+    });
+    lines.extend(reversal.commands.iter().map(|command| format!("  {command}")));
+
+    lines.join("\n  ")
 }
 
 fn missing(source: &MissingSource) -> String {

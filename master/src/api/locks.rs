@@ -9,12 +9,13 @@ pub(crate) mod unlock;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_model::{SourceId, SubtaskId, TaskName};
+use dm_config::SubtaskConfig;
+use dm_model::{SourceId, SubtaskId, TaskName, shell_word};
 use dm_proto::{
     convert::{lock_id, position_text},
     pb,
 };
-use dm_shard::{LockView, Mode, Shard};
+use dm_shard::{LockView, Mode, Reversal, Shard, Unlock};
 use jiff::Timestamp;
 
 use super::{ApiError, StateView};
@@ -65,7 +66,11 @@ pub(crate) fn show(
 
                 pb::MissingSource { tables, statements, ..progress.clone() }
             });
-            shown.push(message(&task.name, locks.mode(), lock, missing.collect()));
+            let message = message(&task.name, locks.mode(), lock, missing.collect());
+            let reversal = locks
+                .reversal(&lock.target)
+                .map(|reversal| advice(context, view, &task.name, &message.id, &reversal));
+            shown.push(pb::DdlLock { reversal, ..message });
         }
     }
 
@@ -76,6 +81,40 @@ pub(crate) fn show(
         if shown.is_empty() && note.is_empty() { "no DDL lock exists".to_owned() } else { note };
 
     Ok(pb::ShowDdlLocksResponse { result: true, msg, locks: shown })
+}
+
+/// The statements of `reversal` for each source. The waiting shards never reach them, so each needs
+/// a new copy afterwards, which only a task whose locks converge makes by itself.
+fn advice(
+    context: &Context,
+    view: &StateView,
+    task: &TaskName,
+    lock_id: &str,
+    reversal: &Reversal,
+) -> pb::DdlReversal {
+    let mut sources = Vec::new();
+    let mut converges = !reversal.is_convergence_refused;
+    for of_source in reversal.statements.chunk_by(|a, b| a.0.source == b.0.source) {
+        let id = SubtaskId::new(task.clone(), of_source[0].0.source.clone());
+        let config = config_of(context, view.state(), &id).ok();
+        converges &= config.as_ref().is_some_and(SubtaskConfig::reconciles_shards);
+        sources.push(pb::SourceStatements {
+            source: id.source.to_string(),
+            server: config.map(|it| it.from.address()).unwrap_or_default(),
+            statements: of_source.iter().map(|(_, sql)| sql.clone()).collect(),
+        });
+    }
+
+    let shards = reversal.statements.iter().map(|(shard, _)| shard);
+    let detachments =
+        shards.clone().map(|shard| unlock::command(lock_id, &Unlock::TableGone(shard.clone())));
+    let copies = shards.map(|Shard { source, table }| {
+        let words = [task.as_str(), &table.to_string(), source.as_str()].map(shell_word);
+        format!("dmctl table copy {} {} -s {}", words[0], words[1], words[2])
+    });
+    let commands = if converges { Vec::new() } else { detachments.chain(copies).collect() };
+
+    pb::DdlReversal { sources, commands }
 }
 
 /// The missing shards by source. A source that has not reported its shards has an empty list.

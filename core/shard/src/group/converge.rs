@@ -63,6 +63,10 @@ impl Convergence {
         self.phase.is_some()
     }
 
+    pub(super) fn is_refused(&self) -> bool {
+        self.refusal.is_some()
+    }
+
     pub(super) fn is_altering(&self) -> bool {
         self.phase == Some(Phase::Altering)
     }

@@ -89,6 +89,7 @@ fn grid(frame: &Frame, lock: &pb::DdlLock, rows: &[Row]) -> Markup {
                     (ui::code(&format!("{};", it.statements.join(";\n"))))
                 }
             }
+            @if let Some(reversal) = &lock.reversal { (rename_back(frame, &lock.task, reversal)) }
             table.grid {
                 thead {
                     tr {
@@ -109,6 +110,35 @@ fn grid(frame: &Frame, lock: &pb::DdlLock, rows: &[Row]) -> Markup {
                     (ui::fixes(frame, &[unlock]))
                 } @else {
                     (ui::command(&lock.command))
+                }
+            }
+        }
+    }
+}
+
+fn rename_back(frame: &Frame, task: &str, reversal: &pb::DdlReversal) -> Markup {
+    html! {
+        div.pad.stack data-reversal {
+            @for source in &reversal.sources {
+                h3 {
+                    "If the rename was a mistake, rename back instead on " (source.source) " at "
+                    (source.server) ", unless that has already run there"
+                }
+                (ui::code(&format!("{};", source.statements.join(";\n"))))
+            }
+            @if reversal.commands.is_empty() {
+                p.muted { "DM then copies these shards again, and the lock ends." }
+            } @else {
+                p.muted {
+                    "Then detach these shards, and copy them again. \
+                     After the unlock, the task's summary offers the copy."
+                }
+                @for command in &reversal.commands {
+                    @if let Some(action) = Action::parse(command) {
+                        (ui::fixes(frame, &[action.with("task", task)]))
+                    } @else {
+                        (ui::command(command))
+                    }
                 }
             }
         }
