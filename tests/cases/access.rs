@@ -1,7 +1,7 @@
 //! Roles, sessions, member authentication and the audit log, with real processes.
 
 mod browsers;
-mod certificates;
+pub(crate) mod certificates;
 pub(crate) mod fixture;
 mod migrate;
 mod owner;

@@ -7,4 +7,5 @@ mod fixture;
 mod operations;
 mod page;
 mod tour;
+mod variants;
 mod wizard;

@@ -41,6 +41,8 @@ pub struct Options {
     pub worker_args: Vec<String>,
     /// Added to every master's flags.
     pub master_args: Vec<String>,
+    /// The ports of `--web-addr` for `master1…`; a master without one has no such address.
+    pub web_ports: Vec<u16>,
     /// Environment of masters.
     pub master_env: Vec<(String, String)>,
     /// Environment of workers, for fail points.
@@ -67,6 +69,7 @@ impl Default for Options {
             master_sections: String::new(),
             worker_args: Vec::new(),
             master_args: Vec::new(),
+            web_ports: Vec::new(),
             master_env: Vec::new(),
             worker_env: Vec::new(),
             tls_args: Vec::new(),
@@ -226,6 +229,12 @@ impl Cluster {
         Ok(format!("127.0.0.1:{}", place.client_port))
     }
 
+    /// See [`Options::web_ports`].
+    pub fn web_addr(&self, name: &str) -> Option<String> {
+        let idx = self.masters.keys().position(|other| other == name)?;
+        Some(format!("127.0.0.1:{}", self.options.web_ports.get(idx)?))
+    }
+
     /// Where a master listens for other masters.
     pub fn peer_addr(&self, name: &str) -> Result<String> {
         let place = self.masters.get(name).with_context(|| format!("find master {name}"))?;
@@ -258,6 +267,7 @@ impl Cluster {
             format!("--initial-cluster={}", initial.join(",")),
         ];
         args.extend(self.options.tls_args.iter().chain(&self.options.master_args).cloned());
+        args.extend(self.web_addr(name).map(|addr| format!("--web-addr={addr}")));
 
         let process = Process::start(
             &self.folder,

@@ -14,6 +14,8 @@ use crate::browser::{fixture::*, operations::confirm, page::Page};
 const SUMMARY: &str = "task?name=billing";
 const TAB: &str = "task?name=billing&tab=cutover";
 
+const ACCEPT_ALL: &str = "document.getElementsByName('accept').forEach(box => box.checked = true)";
+
 const APPLICATION: [&str; 2] = [
     "CREATE USER app@'%' IDENTIFIED BY 's3cret'",
     "GRANT SELECT, INSERT, UPDATE, DELETE ON billing.* TO app@'%'",
@@ -21,12 +23,42 @@ const APPLICATION: [&str; 2] = [
 
 #[tokio::test]
 async fn an_application_moves_to_the_target_and_back() -> Result<()> {
-    let it = Box::pin(Fixture::start(2)).await?;
+    Box::pin(there_and_back(Box::pin(Fixture::start(2)).await?)).await
+}
+
+pub(crate) async fn there_and_back(it: Fixture) -> Result<()> {
     Box::pin(replicate(&it)).await?;
     Box::pin(work_through_the_checklist(&it)).await?;
     Box::pin(abort_a_stuck_cutover(&it)).await?;
     Box::pin(cut_over(&it)).await?;
     Box::pin(go_back(&it)).await?;
+
+    it.page.finish().await
+}
+
+/// Accepts every finding of the checklist, cuts over, and rolls back by comparison.
+pub(crate) async fn into_another_product_and_back(it: Fixture) -> Result<()> {
+    let page = &it.page;
+    Box::pin(replicate(&it)).await?;
+    it.target.execute_as_root(&APPLICATION).await?;
+
+    page.open(TAB).await?;
+    check(page).await?;
+    page.audit("cutover-checklist").await?;
+    page.evaluate(ACCEPT_ALL).await?;
+    check(page).await?;
+    page.follow("[data-action=cutover]").await?;
+    confirm(page, "cutover").await?;
+    page.text("[data-cutover='Cut over']").await?;
+    page.audit("cutover-done").await?;
+
+    it.target.execute_as_root(&["INSERT INTO billing.invoices VALUES (101, 1, 'new')"]).await?;
+    page.follow("[data-action=rollback]").await?;
+    page.evaluate(ACCEPT_ALL).await?;
+    confirm(page, "rollback").await?;
+    page.text("[data-cutover='Rolled back']").await?;
+    page.audit("rollback-report").await?;
+    assert_eq!(it.sources[0].number("SELECT COUNT(*) FROM billing.invoices").await?, 101);
 
     it.page.finish().await
 }
@@ -246,7 +278,21 @@ async fn go_back(it: &Fixture) -> Result<()> {
             .await?
             .contains("Somebody has written to the former primary.")
     );
-    page.audit("task-rolled-back").await
+    page.audit("task-rolled-back").await?;
+
+    // Dry runs come from the checklist and from the links that the audits have followed.
+    page.open("history").await?;
+    let records = it.dmctl("audit billing --limit 500").await?["records"].take();
+    let results = strings(&records, "/outcome").into_iter().zip(strings(&records, "/command"));
+    let moves = results.filter(|(_, command)| {
+        ["cutover billing", "cutover rehearse", "rollback billing"]
+            .iter()
+            .any(|verb| command.starts_with(verb))
+    });
+    let outcomes: Vec<String> = moves.map(|(outcome, _)| outcome).collect();
+    assert_eq!(outcomes, ["done", "done", "done", "undone"], "{records:#}");
+
+    page.audit("history-of-cutovers").await
 }
 
 async fn check(page: &Page) -> Result<()> {

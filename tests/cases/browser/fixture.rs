@@ -1,17 +1,23 @@
 //! Two sources with four shards of `orders`, a target, a cluster without tasks, and a browser.
 
-use std::fs;
+use std::{fs, os::unix::fs::PermissionsExt};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use dm_tests::{
-    MariaDb, Server,
+    MariaDb, Server, ServerOptions, Version,
+    certificates::Authority,
     cluster::{Cluster, Options},
-    config_text, wait,
+    config_text,
+    process::free_port,
+    wait,
 };
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::browser::{chromium::LIMIT, page::Page};
+use crate::{
+    access::certificates::sign,
+    browser::{chromium::LIMIT, page::Page},
+};
 
 pub(crate) const SOURCES: [&str; 2] = ["db-eu", "db-us"];
 
@@ -26,25 +32,84 @@ pub(crate) struct Fixture {
 
 impl Fixture {
     pub(crate) async fn start(n_masters: usize) -> Result<Self> {
-        let options = Options { n_masters, n_workers: n_masters.min(2), ..Options::default() };
-        Box::pin(Self::start_with(options)).await
+        Box::pin(Self::start_with(members(n_masters))).await
     }
 
     pub(crate) async fn start_with(options: Options) -> Result<Self> {
         let (eu, us, target) =
             tokio::try_join!(MariaDb::start(), MariaDb::start(), MariaDb::start())?;
-        for (server, shard) in [(&eu, 1), (&eu, 2), (&us, 3), (&us, 4)] {
-            create_table(server, &format!("shop_0{shard}"), "orders", shard * 1000, 250).await?;
+        Box::pin(Self::assemble(tempfile::tempdir()?, options, [eu, us], target)).await
+    }
+
+    /// The sources are MySQL, and the target is TiDB.
+    pub(crate) async fn start_with_tidb(n_masters: usize) -> Result<Self> {
+        let start = |version| Server::start(version, ServerOptions::default());
+        let (eu, us, target) = tokio::try_join!(
+            start(Version::MYSQL_8_4),
+            start(Version::MYSQL_8_4),
+            start(Version::TIDB)
+        )?;
+        Box::pin(Self::assemble(tempfile::tempdir()?, members(n_masters), [eu, us], target)).await
+    }
+
+    /// The members use mutual TLS. The browser uses HTTPS, and has logged in with an admin's token.
+    pub(crate) async fn start_with_tls(n_masters: usize) -> Result<Self> {
+        let folder = tempfile::tempdir()?;
+        let authority = Authority::create(folder.path(), "ca")?;
+        let options = Options {
+            master_args: sign(&authority, "dm-master")?.0,
+            worker_args: sign(&authority, "dm-worker")?.0,
+            web_ports: (0..n_masters).map(|_| free_port()).collect::<Result<_>>()?,
+            ..members(n_masters)
+        };
+        let (eu, us, target) =
+            tokio::try_join!(MariaDb::start(), MariaDb::start(), MariaDb::start())?;
+        let fixture = Box::pin(Self::assemble(folder, options, [eu, us], target)).await?;
+
+        let created = wait::until("the first rule", LIMIT, || async {
+            fixture.dmctl("access create-token ada --role admin").await.map(Some)
+        })
+        .await?;
+        let token = created["token"].as_str().context("find the token")?;
+
+        // dmctl reads this file by default.
+        let file = fixture.cluster.token_file();
+        fs::create_dir_all(file.parent().context("find the token's folder")?)?;
+        fs::write(&file, token)?;
+        fs::set_permissions(&file, fs::Permissions::from_mode(0o600))?;
+
+        let page = &fixture.page;
+        page.accept_test_certificate().await?;
+        page.open("").await?;
+        page.fill("token", &[token]).await?;
+        page.follow("[data-login]").await?;
+        assert_eq!(page.text("[data-user]").await?, "ada");
+
+        Ok(fixture)
+    }
+
+    async fn assemble(
+        folder: TempDir,
+        options: Options,
+        sources: [Server; 2],
+        target: Server,
+    ) -> Result<Self> {
+        for (idx, shard) in [(0, 1), (0, 2), (1, 3), (1, 4)] {
+            let database = format!("shop_0{shard}");
+            create_table(&sources[idx], &database, "orders", shard * 1000, 250).await?;
         }
 
-        let folder = tempfile::tempdir()?;
         let mut cluster = Cluster::start(folder.path(), options).await?;
         let leader = cluster.wait_leader(LIMIT).await?;
         let master =
             cluster.master_names().into_iter().find(|name| *name != leader).unwrap_or(leader);
-        let page = Page::start(&cluster.master_addr(&master)?).await?;
+        let origin = match cluster.web_addr(&master) {
+            Some(addr) => format!("https://{addr}"),
+            None => format!("http://{}", cluster.master_addr(&master)?),
+        };
+        let page = Page::start(&origin).await?;
 
-        Ok(Self { page, cluster, sources: [eu, us], target, _folder: folder })
+        Ok(Self { page, cluster, sources, target, _folder: folder })
     }
 
     /// Runs a command that must succeed. Its words have no quotes.
@@ -120,6 +185,10 @@ impl Fixture {
     }
 }
 
+fn members(n_masters: usize) -> Options {
+    Options { n_masters, n_workers: n_masters.min(2), ..Options::default() }
+}
+
 pub(crate) async fn create_table(
     server: &Server,
     database: &str,
@@ -127,15 +196,14 @@ pub(crate) async fn create_table(
     first_id: u32,
     n_rows: u32,
 ) -> Result<()> {
+    let row = |number: u32| format!("({}, {}, 'open')", first_id + number - 1, number * 7 % 900);
+    let rows: Vec<String> = (1..=n_rows).map(row).collect();
     let statements = [
         format!("CREATE DATABASE IF NOT EXISTS {database}"),
         format!(
             "CREATE TABLE {database}.{name} (id INT PRIMARY KEY, amount INT, note VARCHAR(200))"
         ),
-        format!(
-            "INSERT INTO {database}.{name} SELECT seq + {first_id} - 1, seq * 7 % 900, 'open' \
-             FROM {database}.seq_1_to_{n_rows}"
-        ),
+        format!("INSERT INTO {database}.{name} VALUES {}", rows.join(", ")),
     ];
     server.execute(&statements.each_ref().map(String::as_str)).await
 }

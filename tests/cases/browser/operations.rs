@@ -10,15 +10,19 @@ const ADD_KEY: &str = "ALTER TABLE billing.invoices ADD UNIQUE one_each (amount)
 
 #[tokio::test]
 async fn a_shard_ddl_waits_until_all_shards_have_run_it() -> Result<()> {
-    let it = Box::pin(Fixture::start(1)).await?;
+    Box::pin(shard_ddl(Box::pin(Fixture::start(1)).await?, ["MariaDB", "MariaDB"])).await
+}
+
+/// `source` and `target` are the products of the fixture's servers.
+pub(crate) async fn shard_ddl(it: Fixture, [source, target]: [&str; 2]) -> Result<()> {
     let page = &it.page;
     it.create_sources().await?;
 
     page.open("").await?;
     it.start_task("shop", &SOURCES, "Replicating").await?;
     page.follow("[data-task=shop] a").await?;
-    page.text("[data-node=source] [title^='shop_03 and 1 more on MariaDB']").await?;
-    page.text("[data-node=target] [title^='shop on MariaDB']").await?;
+    page.text(&format!("[data-node=source] [title^='shop_03 and 1 more on {source}']")).await?;
+    page.text(&format!("[data-node=target] [title^='shop on {target}']")).await?;
     page.follow("[data-tab=shards]").await?;
 
     let ddls = [1, 2]
@@ -47,7 +51,10 @@ async fn a_shard_ddl_waits_until_all_shards_have_run_it() -> Result<()> {
 
 #[tokio::test]
 async fn an_error_is_fixed_a_row_is_repaired_and_the_leader_changes() -> Result<()> {
-    let mut it = Box::pin(Fixture::start(2)).await?;
+    Box::pin(fix_errors(Box::pin(Fixture::start(2)).await?)).await
+}
+
+pub(crate) async fn fix_errors(mut it: Fixture) -> Result<()> {
     create_table(&it.sources[0], "billing", "invoices", 1, 100).await?;
     it.create_sources().await?;
     it.page.open("").await?;

@@ -29,7 +29,8 @@ pub(crate) fn screenshot_folder() -> Option<PathBuf> {
 }
 
 impl Page {
-    pub(crate) async fn start(master_addr: &str) -> Result<Self> {
+    /// `origin` is a scheme with an address, such as `http://127.0.0.1:8261`.
+    pub(crate) async fn start(origin: &str) -> Result<Self> {
         let axe = Command::new("sh").args(["-c", include_str!("axe.sh")]).output().await?;
         ensure!(
             axe.status.success(),
@@ -38,7 +39,7 @@ impl Page {
         );
 
         let chromium = Mutex::new(Chromium::start().await?);
-        let origin = format!("http://{master_addr}/");
+        let origin = format!("{origin}/");
         let page = Self {
             chromium,
             origin,
@@ -48,6 +49,11 @@ impl Page {
         page.emulate(LOOKS[1]).await?;
 
         Ok(page)
+    }
+
+    /// Chromium does not know the authority that the test has created for its masters.
+    pub(crate) async fn accept_test_certificate(&self) -> Result<()> {
+        self.call("Security.setIgnoreCertificateErrors", json!({"ignore": true})).await.map(drop)
     }
 
     /// axe-core needs scripts, too, so later audits check only for secrets.
@@ -109,8 +115,8 @@ impl Page {
         Ok(())
     }
 
-    /// Checks the page for accessibility, overflow and secrets. [`finish`](Self::finish) reports
-    /// the findings.
+    /// Checks the page for accessibility, overflow, secrets and broken links.
+    /// [`finish`](Self::finish) reports the findings.
     pub(crate) async fn audit(&self, name: &str) -> Result<()> {
         self.audit_in(name, &LOOKS).await
     }
@@ -125,6 +131,11 @@ impl Page {
         if !self.has_scripts.get() {
             return Ok(());
         }
+
+        let broken: Vec<String> =
+            serde_json::from_value(self.evaluate(include_str!("links.js")).await?)?;
+        let broken = broken.iter().map(|link| format!("{name}: broken link: {link}"));
+        self.chromium.lock().await.errors.extend(broken);
 
         self.evaluate(&format!("{}\n;0", self.axe)).await?;
         for &(scheme, width) in looks {
@@ -240,7 +251,7 @@ impl Page {
 
 #[tokio::test]
 async fn the_checks_notice_a_bad_page() -> Result<()> {
-    let page = Page::start("127.0.0.1:1").await?;
+    let page = Page::start("http://127.0.0.1:1").await?;
     let html = "<img src=http://127.0.0.2:1/ width=900 height=9><p \
                 style=width:20px;overflow-wrap:anywhere>Statements";
     page.evaluate(&format!("document.body.innerHTML = '{html}'")).await?;

@@ -43,7 +43,10 @@ const GENERAL_LOG: &str = "\t\t     7 Init DB\tcrm\n\
 
 #[tokio::test]
 async fn every_screen_of_a_busy_cluster_is_accessible() -> Result<()> {
-    let it = Box::pin(Fixture::start(3)).await?;
+    Box::pin(visit_every_screen(Box::pin(Fixture::start(3)).await?)).await
+}
+
+pub(crate) async fn visit_every_screen(it: Fixture) -> Result<()> {
     let page = &it.page;
     it.create_sources().await?;
     page.open("").await?;

@@ -1,10 +1,12 @@
 //! From addresses to a running task.
 
 use anyhow::{Context, Result, ensure};
-use dm_tests::{Server, ServerOptions, Version, certificates::Authority, process::binary};
+use dm_tests::{
+    Server, ServerOptions, Version, certificates::Authority, cluster::Options, process::binary,
+};
 use tokio::process::Command;
 
-use crate::browser::{fixture::*, page::Page};
+use crate::browser::{fixture::*, operations::confirm, page::Page};
 
 const NEXT: &str = "[data-next]";
 const PASSWORD: &str = "s3cret @/%41\"&";
@@ -156,7 +158,10 @@ async fn without_javascript_mistakes_are_explained_and_a_copy_finishes() -> Resu
 #[tokio::test]
 async fn the_first_grants_suffice_to_replicate_and_the_review_has_those_of_the_cutover()
 -> Result<()> {
-    let it = Box::pin(Fixture::start(1)).await?;
+    Box::pin(start_with_first_grants(Box::pin(Fixture::start(1)).await?)).await
+}
+
+pub(crate) async fn start_with_first_grants(it: Fixture) -> Result<()> {
     let page = &it.page;
     connect(&it).await?;
     page.click("[data-pick=shop_01] label").await?;
@@ -183,6 +188,38 @@ async fn the_first_grants_suffice_to_replicate_and_the_review_has_those_of_the_c
     it.until_rows("shop_01.orders", 250).await?;
     it.sources[0].execute(&["INSERT INTO shop_01.orders VALUES (1, 1, 'new')"]).await?;
     it.until_rows("shop_01.orders", 251).await?;
+
+    it.page.finish().await
+}
+
+#[tokio::test]
+async fn the_review_needs_a_worker_and_a_stop_offers_to_remove_the_source() -> Result<()> {
+    let options = Options { n_masters: 1, n_workers: 0, ..Options::default() };
+    let mut it = Box::pin(Fixture::start_with(options)).await?;
+    connect(&it).await?;
+    it.page.click("[data-pick=shop_01] label").await?;
+    it.page.follow(NEXT).await?;
+    it.page.follow(NEXT).await?;
+    ensure!(it.page.text("[data-finding=Error]").await?.contains("no worker is online"));
+    ensure!(it.page.all("[value=start]", "id").await?.is_empty());
+    it.page.audit("wizard-no-worker").await?;
+
+    it.cluster.add_worker().await?;
+    let page = &it.page;
+    for button in ["[value=check]", "[value=start]", NEXT] {
+        page.follow(button).await?;
+    }
+    it.until_rows("shop_01.orders", 250).await?;
+
+    let sources = async || anyhow::Ok(it.dmctl("operate-source show").await?["sources"].take());
+    page.follow("[data-action=stop-task]").await?;
+    confirm(page, "stop").await?;
+    page.audit("stopped").await?;
+    assert_eq!(strings(&sources().await?, "/source").len(), 1);
+
+    page.follow("[data-action='operate-source stop']").await?;
+    confirm(page, "remove-source").await?;
+    ensure!(strings(&sources().await?, "/source").is_empty());
 
     it.page.finish().await
 }

@@ -39,7 +39,11 @@ async fn a_task_is_paused_resumed_and_stopped() -> Result<()> {
 
     let stop = client.click(&client.get(&tab("")).await?, "stop-task").await?;
     stop.expect(&["data-risk"])?;
-    client.confirm(&stop).await?.expect(&["No tasks yet"])?;
+    let stopped = client.confirm(&stop).await?;
+    client.get(&stopped.link("data-continue")?).await?.expect(&["No tasks yet"])?;
+    client.get(CLUSTER).await?.expect(&["data-source", "operate-source stop"])?;
+    let removal = client.click(&stopped, "operate-source stop").await?;
+    client.confirm(&removal).await?.expect_none(&["data-source"])?;
     ensure!(client.submit(&pause, "data-confirm", &[]).await?.status == 409);
 
     for path in
@@ -98,7 +102,7 @@ async fn the_grid_shows_a_waiting_shard_and_unlocks_it() -> Result<()> {
     let grid = it.client.until(&tab("shards"), "data-cell=\"waiting\"").await?;
     grid.expect(&["data-cell=\"awaited\"", "app.shard_2"])?;
 
-    let unlock = it.client.click(&grid, "shard-ddl-lock unlock").await?;
+    let unlock = it.client.get(&grid.link("--action exec")?).await?;
     unlock.expect(&["data-risk", "shard_2"])?;
     ensure!(it.cluster.dmctl().ok(&["shard-ddl-lock"]).await?["locks"][0]["task"] == TASK);
 

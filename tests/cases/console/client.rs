@@ -164,6 +164,12 @@ impl Page {
         Ok(())
     }
 
+    /// The addresses of all links, style sheets, scripts and images.
+    pub(crate) fn links(&self) -> impl Iterator<Item = String> {
+        let tags = self.html.split('<').filter_map(|text| Some(text.split_once('>')?.0));
+        tags.filter_map(|tag| attribute(tag, "href").or_else(|| attribute(tag, "src")))
+    }
+
     /// The target of the first link whose tag contains `text`.
     pub(crate) fn link(&self, text: &str) -> Result<String> {
         self.expect(&[text])?;
