@@ -1,6 +1,6 @@
 //! Collects the progress that workers report, and writes it in one command, at most once a second.
-//! A new stage or an end is written at once. What is too large for one command is written in
-//! several.
+//! A new stage or an end is written at once, or in a large cluster within a second. What is too
+//! large for one command is written in several.
 //!
 //! The command goes to the Raft log. It is only a copy: the progress from which a subtask resumes
 //! is in the target database.
@@ -23,6 +23,10 @@ use crate::error::Error;
 
 /// Each write is a synced write on a majority of the masters. Once a second is enough for a copy.
 const PERIOD: Duration = Duration::from_secs(1);
+/// After a write, even an urgent one waits this long for each subtask of the cluster. Every write
+/// makes each master copy its index of subtasks, and the leader plan again. One for each change of
+/// a stage would cost quadratic time in a failover.
+const PAUSE_PER_SUBTASK: Duration = Duration::from_micros(250);
 
 #[derive(Debug, Default)]
 pub struct ProgressQueue {
@@ -132,6 +136,11 @@ pub(crate) async fn run(leading: Arc<LeaderState>) {
             |reports| leading.propose(Command::ReportProgress(ReportProgress { reports }));
         let Err(LostReports { reports, reason }) = write(reports, propose).await else {
             complaint = None;
+            let n_subtasks = leading.cluster.local().subtasks().len() as u32;
+            leading
+                .cancel
+                .run_until_cancelled(sleep(PERIOD.min(PAUSE_PER_SUBTASK * n_subtasks)))
+                .await;
             continue;
         };
 

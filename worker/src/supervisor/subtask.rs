@@ -82,12 +82,19 @@ impl Mailbox {
 }
 
 /// There are two queues, so that a command does not time out behind the subtasks of a lost worker.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub struct StartQueues {
     /// For `start-task` and `resume-task`.
     requested: StartQueue,
     /// For subtasks that come from another worker, or retry after an error.
     automatic: StartQueue,
+}
+
+impl Default for StartQueues {
+    fn default() -> Self {
+        let requested = StartQueue::default();
+        Self { automatic: requested.sibling(), requested }
+    }
 }
 
 /// The task of the subtask.
@@ -168,6 +175,7 @@ impl SubtaskRunner {
             self.desired.clone(),
             self.secret_key.clone(),
             self.cell.clone(),
+            self.queues.automatic.clone(),
         );
 
         let owner_watch = watch_owner(self.cell.clone(), self.fenced.clone());

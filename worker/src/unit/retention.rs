@@ -21,6 +21,7 @@ use dm_subtask::{
     assignment::{Assignment, PasswordKey},
     config::ResolvedSubtask,
     source_connection::{self, Lease, SourceConnection},
+    start_queue::StartQueue,
     status::{DetachedState, StatusCell, StatusView},
 };
 use tokio::{
@@ -49,9 +50,12 @@ pub async fn follow(
     mut desired: watch::Receiver<Assignment>,
     key: PasswordKey,
     cell: StatusCell,
+    starts: StartQueue,
 ) -> Infallible {
     loop {
         sleep(TICK).await;
+        starts.yield_to_starts().await;
+
         let assignment = desired.borrow().clone();
         let key = key.clone();
 

@@ -157,7 +157,7 @@ pub async fn spread_login(stage: Stage) {
     }
 }
 
-fn random_up_to(limit: Duration) -> Duration {
+pub(crate) fn random_up_to(limit: Duration) -> Duration {
     let (random, ..) = uuid::Uuid::new_v4().as_fields();
     limit * random / u32::MAX
 }

@@ -12,6 +12,8 @@
 //! the takeovers after a restart of the target. Starts that an operator has ordered have their own
 //! queue, so that they do not wait behind a failover.
 
+mod backlog;
+
 use std::{
     collections::BTreeMap, future::poll_fn, num::NonZero, pin::pin, sync::Arc, thread,
     time::Duration,
@@ -25,6 +27,8 @@ use tokio::{
     time::{sleep, timeout},
 };
 use tokio_util::task::AbortOnDropHandle;
+
+use self::backlog::{Backlog, Entry};
 
 /// A start mostly waits for round trips, and only starts that overlap share their listing of the
 /// source's tables.
@@ -47,6 +51,7 @@ pub struct StartQueue {
     targets: Arc<Mutex<BTreeMap<String, Arc<Semaphore>>>>,
     silence_limit: Duration,
     slot_timeout: Duration,
+    backlog: Backlog,
 }
 
 /// The slot of one subtask, which it may hold or not. Cheap to clone; all clones are the same slot.
@@ -72,7 +77,22 @@ impl StartQueue {
             targets: Arc::default(),
             silence_limit,
             slot_timeout,
+            backlog: Backlog::new(n_slots / 2),
         }
+    }
+
+    /// Another queue of the same worker. It has slots of its own, but its starts and those of this
+    /// queue count together for [`yield_to_starts`](Self::yield_to_starts).
+    #[must_use]
+    pub fn sibling(&self) -> Self {
+        let backlog = self.backlog.clone();
+        Self { backlog, ..Self::new(self.n_slots, self.silence_limit, self.slot_timeout) }
+    }
+
+    /// For work on which no replication waits. Returns at once, unless many subtasks of the worker
+    /// are starting. Then it returns soon after they have started, and after 25 seconds at most.
+    pub async fn yield_to_starts(&self) {
+        self.backlog.cleared().await;
     }
 
     fn turns_of(&self, target: &str) -> Arc<Semaphore> {
@@ -94,6 +114,11 @@ impl StartSlot {
         Self { queue: queue.clone(), of_target: Arc::default(), of_worker: Arc::default() }
     }
 
+    /// The queue that hands this slot out.
+    pub fn queue(&self) -> &StartQueue {
+        &self.queue
+    }
+
     /// Waits for a slot, and runs the first steps of a start. If nothing wakes `steps` for a
     /// second, a start for another `target` may pass. After a success the slot is held until
     /// [`end`](Self::end), for at most 30 seconds.
@@ -105,8 +130,9 @@ impl StartSlot {
         target: &str,
         steps: impl Future<Output = Result<T, E>>,
     ) -> Result<T, E> {
-        self.take(&self.of_target, self.queue.turns_of(target)).await;
-        self.take(&self.of_worker, Arc::clone(&self.queue.slots)).await;
+        let entry = self.queue.backlog.enter();
+        self.take(&self.of_target, self.queue.turns_of(target), Some(entry)).await;
+        self.take(&self.of_worker, Arc::clone(&self.queue.slots), None).await;
         let woken = Notify::new();
         let mut steps = pin!(steps);
 
@@ -130,7 +156,7 @@ impl StartSlot {
         };
 
         let output = result?;
-        self.take(&self.of_worker, Arc::clone(&self.queue.slots)).await;
+        self.take(&self.of_worker, Arc::clone(&self.queue.slots), None).await;
 
         Ok(output)
     }
@@ -146,8 +172,9 @@ impl StartSlot {
         *self.of_worker.lock() = None;
     }
 
-    /// Takes a permit of `slots`, unless `held` has had one since it was last given up.
-    async fn take(&self, held: &Held, slots: Arc<Semaphore>) {
+    /// Takes a permit of `slots`, unless `held` has had one since it was last given up. The
+    /// `entry` ends together with the permit.
+    async fn take(&self, held: &Held, slots: Arc<Semaphore>, entry: Option<Entry>) {
         if held.lock().is_some() {
             return;
         }
@@ -157,7 +184,7 @@ impl StartSlot {
         let limit = self.queue.slot_timeout;
         let hold = Tasks::new().spawn("start-turn", async move {
             sleep(limit).await;
-            drop(permit);
+            drop((permit, entry));
         });
         *held.lock() = Some(AbortOnDropHandle::new(hold));
     }
@@ -235,6 +262,22 @@ mod tests {
 
         first.end();
         assert!(passes(waiting).await);
+    }
+
+    #[tokio::test]
+    async fn the_starts_of_both_queues_delay_background_work_until_they_end() {
+        let queue = StartQueue::new(2, NEVER, NEVER);
+        let starts = [StartSlot::new(&queue), StartSlot::new(&queue.sibling())];
+        for start in &starts {
+            assert!(poll!(pin!(queue.yield_to_starts())).is_ready());
+            start.begin("a", ready(DONE)).await.unwrap();
+        }
+        assert!(poll!(pin!(queue.yield_to_starts())).is_pending());
+
+        starts.iter().for_each(StartSlot::end);
+        while poll!(pin!(queue.yield_to_starts())).is_pending() {
+            yield_now().await;
+        }
     }
 
     #[tokio::test]

@@ -26,6 +26,7 @@ use dm_store::{
 use dm_subtask::{
     end::{EarlyEnd, Stop, UnitEnd},
     ownership::Ownership,
+    start_queue::StartQueue,
 };
 use tokio::time::{sleep, timeout};
 use tracing::warn;
@@ -37,6 +38,7 @@ const LAST_WRITE: Duration = Duration::from_secs(5);
 pub(super) struct TrailingCopy {
     target: Arc<FenceTarget>,
     interval: Duration,
+    starts: StartQueue,
 }
 
 impl TrailingCopy {
@@ -45,7 +47,8 @@ impl TrailingCopy {
     /// original DM was its last writer.
     pub(super) async fn begin(ownership: &Ownership) -> Result<Self, EarlyEnd> {
         let interval = ownership.config.sync.checkpoint_flush_interval;
-        let copy = Self { target: Arc::clone(&ownership.target), interval };
+        let starts = ownership.context.start_slot.queue().clone();
+        let copy = Self { target: Arc::clone(&ownership.target), interval, starts };
         match copy.write(ApplierActivity::Running).await {
             Ok(TrailingCopyOutcome::Written | TrailingCopyOutcome::Skipped) => Ok(copy),
             Ok(TrailingCopyOutcome::DmRuns) => Err(dm_runs().into()),
@@ -68,6 +71,8 @@ impl TrailingCopy {
     pub(super) async fn follow(&self) -> Report {
         loop {
             sleep(self.interval).await;
+            self.starts.yield_to_starts().await;
+
             let written = background::run(self.write(ApplierActivity::Running)).await;
             if matches!(written, Ok(TrailingCopyOutcome::DmRuns)) {
                 return dm_runs();
