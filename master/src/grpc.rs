@@ -52,7 +52,7 @@ pub(crate) fn routes(context: &Context) -> axum::Router {
     let service = ApiService { context: context.clone() };
     let master = MasterServer::new(service.clone())
         .max_decoding_message_size(2 * MAX_REQUEST_BYTES)
-        .max_encoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
+        .max_encoding_message_size(dm_proto::MAX_ANSWER_BYTES);
     let meta = MetaServer::new(service.clone()).max_decoding_message_size(2 * MAX_REQUEST_BYTES);
 
     let audit = AuditLogServer::new(service.clone());
@@ -139,7 +139,7 @@ impl ApiService {
 
     pub(crate) fn master_at(&self, addr: &str) -> Result<MasterClient<Channel>, Status> {
         let channel = self.context.channel(addr)?;
-        Ok(MasterClient::new(channel).max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES))
+        Ok(MasterClient::new(channel).max_decoding_message_size(dm_proto::MAX_ANSWER_BYTES))
     }
 
     pub(crate) fn meta_at(&self, addr: &str) -> Result<MetaClient<Channel>, Status> {

@@ -5,7 +5,7 @@
 //! The source's worker runs the job, or any live worker if the source is not bound. Dropping the
 //! future ends the job.
 
-use std::{error::Error as _, iter::successors, time::Duration};
+use std::{error::Error as _, iter::successors, sync::Arc, time::Duration};
 
 use dm_cutover::repair;
 use dm_model::{
@@ -14,10 +14,13 @@ use dm_model::{
     error::{Report, Retry},
 };
 use dm_precheck::DumpReader;
-use dm_proto::pb::{
-    JobRequest,
-    job_request::{CompareIdle, Job, Reconcile, SummarizeDump},
-    worker_client::WorkerClient,
+use dm_proto::{
+    pb::{
+        JobRequest,
+        job_request::{CompareIdle, CompareIdlePacked, Job, Reconcile, SummarizeDump},
+        worker_client::WorkerClient,
+    },
+    text::{self, Text},
 };
 use dm_runtime::channel::{ChannelLimits, Dialer};
 use dm_state::{Rejection, record::SubtaskFiles};
@@ -37,6 +40,9 @@ use crate::{
 const DUMP_LIMIT: Duration = Duration::from_secs(120);
 /// A summary has up to 64 MiB of definitions, which grow in JSON.
 const MAX_RESULT_BYTES: usize = 128 << 20;
+/// Up to this size, the files of peers are sent in the form that earlier releases understand. The
+/// rest of a message is for the subtask's own files.
+const MAX_UNPACKED_BYTES: usize = dm_proto::MAX_MESSAGE_BYTES - (4 << 20);
 
 /// The dumps of a task file.
 pub(crate) struct Dumps<'a> {
@@ -78,16 +84,17 @@ pub(crate) async fn compare_idle(
         || Rejection::SubtasksUnknown { task: id.task.clone(), sources: vec![id.source.clone()] };
     let subtask = state.subtask(id).ok_or_else(unknown)?;
     let sources = state.subtasks_of_task(&id.task).filter_map(|peer| state.source(&peer.id.source));
-    let peer_source_yamls =
-        sources.filter(|it| it.id != id.source).map(|it| it.config.as_str().to_owned()).collect();
+    let peers: Vec<Text> =
+        sources.filter(|it| it.id != id.source).map(|it| Arc::clone(&it.config.0).into()).collect();
 
-    run(
-        context,
-        subtask.config.as_str(),
-        &id.source,
-        Job::CompareIdle(CompareIdle { peer_source_yamls }),
-    )
-    .await
+    let job = if peers.iter().map(|file| file.len()).sum::<usize>() <= MAX_UNPACKED_BYTES {
+        let peer_source_yamls = peers.iter().map(|file| file.as_str().to_owned()).collect();
+        Job::CompareIdle(CompareIdle { peer_source_yamls })
+    } else {
+        Job::CompareIdlePacked(CompareIdlePacked { peer_sources: text::pack(&peers) })
+    };
+
+    run(context, subtask.config.as_str(), &id.source, job).await
 }
 
 /// The jobs of a rollback by comparison. `files` are those of the cutover's only subtask, which no

@@ -24,11 +24,12 @@ pub mod insight;
 pub mod json;
 mod pass_through;
 pub mod progress;
-mod shared_texts;
 pub mod state;
 pub mod statements;
+pub mod text;
 pub mod validation;
 mod words;
+pub mod workload;
 
 /// dmctl and masters.
 pub mod pb {
@@ -85,3 +86,6 @@ pub const PROXY_ATTRIBUTE: &str = "dm_proxy";
 /// The largest message a client, a worker or a master may send. Commands are limited to 1 MiB at
 /// the API.
 pub const MAX_MESSAGE_BYTES: usize = 32 * 1024 * 1024;
+/// The largest answer of a master to a client. `config export` returns all source files, and each
+/// may have a bundle of certificates.
+pub const MAX_ANSWER_BYTES: usize = 1024 * 1024 * 1024;

@@ -78,7 +78,7 @@ impl Servers {
 
 fn tls_config(verification: &Verification) -> TlsConfig {
     TlsConfig {
-        ca_pem: verification.ca_pem.as_ref().map(|pem| pem.to_vec()),
+        ca_pem: verification.ca_pem.as_ref().map(|pem| pem.to_vec().into()),
         cert_pem: None,
         key_pem: None,
         cert_allowed_cn: verification.cert_allowed_cn.clone(),

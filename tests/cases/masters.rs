@@ -1,6 +1,7 @@
 //! Three masters in one process on loopback, and workers that only use the session protocol.
 
 mod fixture;
+mod large_merge;
 
 use std::time::Duration;
 

@@ -53,8 +53,8 @@ impl Subtask {
             epoch: Epoch(epoch),
             desired_stage: Stage::Running,
             desired_revision: 1,
-            task_yaml: self.task_yaml.clone(),
-            source_yaml: self.source_yaml.clone(),
+            task_yaml: self.task_yaml.as_str().into(),
+            source_yaml: self.source_yaml.as_str().into(),
             peer_source_yamls: Default::default(),
             created: self.created,
             start_time: self.start_time.clone(),
@@ -145,7 +145,10 @@ impl Run {
 
     /// Passes on the texts of the task's other sources, as the leader does.
     pub fn set_peers(&self, source_yamls: &[String]) {
-        self.desired.send_modify(|desired| desired.peer_source_yamls = source_yamls.into());
+        let texts = source_yamls.iter().map(|text| text.as_str().into()).collect();
+        self.desired.send_modify(|desired| {
+            desired.peer_source_yamls = desired.peer_source_yamls.replaced_by(texts);
+        });
     }
 
     /// Sends a table command, as `dmctl table` does, and waits until the unit has carried it out.

@@ -20,9 +20,13 @@ use std::{
 use dm_config::SecretKey;
 use dm_model::{ClusterId, ExponentialBackoff, WorkerName};
 use dm_mysql::connector::background;
-use dm_proto::session::{
-    self as wire, WorkerMessage, leader_message::Body, rejected::Reason,
-    session_client::SessionClient, worker_message::Body as Up,
+use dm_proto::{
+    session::{
+        self as wire, WorkerMessage, leader_message::Body, rejected::Reason,
+        session_client::SessionClient, worker_message::Body as Up,
+    },
+    text::Malformed,
+    workload::{Decoder, Workload},
 };
 use dm_runtime::{
     Shutdown,
@@ -39,7 +43,7 @@ use tokio::{
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Streaming, transport::Channel};
-use tracing::{debug, info, warn};
+use tracing::{debug, error, info, warn};
 
 mod credentials;
 pub(crate) mod links;
@@ -49,7 +53,7 @@ mod prober;
 
 use dm_subtask::{
     assignment,
-    assignment::{Assignments, PasswordKey},
+    assignment::{Assignments, PasswordKey, PeerFiles},
     log_field,
     status::StatusRegistry,
 };
@@ -138,6 +142,8 @@ pub struct SessionService {
     /// The newest leader that a majority has confirmed. Older leaders are ignored.
     newest: Newest,
     prober: Prober,
+    decoder: Decoder,
+    peers: PeerFiles,
 }
 
 /// The keys for encrypted passwords.
@@ -210,6 +216,8 @@ impl SessionService {
             acted: AppliedRevision::default(),
             newest: Newest::default(),
             prober: Prober::new(),
+            decoder: Decoder::default(),
+            peers: PeerFiles::default(),
         }
     }
 
@@ -364,6 +372,7 @@ impl SessionService {
         let hello = wire::Hello {
             held_revision,
             held_subtasks,
+            takes_changes: true,
             worker: self.identity.name.to_string(),
             instance_uuid: self.identity.instance_uuid.clone(),
             advertise_addr: self.identity.advertise_addr.clone(),
@@ -427,7 +436,8 @@ impl SessionService {
                 Ok(Some((outbox, stream)))
             }
             Some(Body::Rejected(rejected)) => self.on_rejected(addr, rejected).map(|()| None),
-            Some(Body::Ack(_) | Body::Assignments(_) | Body::Refusals(_)) | None => Ok(None),
+            Some(Body::Ack(_) | Body::Assignments(_) | Body::Changes(_) | Body::Refusals(_))
+            | None => Ok(None),
         }
     }
 
@@ -460,6 +470,7 @@ impl SessionService {
             (Err(_), None) => PasswordKey::None,
         };
 
+        self.decoder.restart();
         self.name_refused_since = None;
         self.logged.clear();
         self.learn_masters(welcome.master_addrs);
@@ -636,29 +647,20 @@ impl SessionService {
                 message = stream.message() => match message {
                     Ok(Some(message)) => {
                         last_heard = Instant::now();
-                        match message.body {
-                            Some(Body::Ack(ack)) => {
-                                if !self.on_ack(ack) {
-                                    info!("a newer leader was heard, leaving this one");
-                                    return SessionStreamEnd::Lost;
-                                }
-                            }
-                            Some(Body::Assignments(assignments)) => {
-                                self.on_assignments(assignments)
-                            }
-                            Some(Body::Rejected(rejected)) => {
-                                return match self.on_rejected("leader", rejected) {
-                                    Ok(()) => SessionStreamEnd::Lost,
-                                    Err(error) => SessionStreamEnd::Fatal(error),
-                                };
-                            }
-                            // Passwords that servers have refused to other masters or workers.
-                            Some(Body::Refusals(refusals)) => background::import(&refusals),
-                            Some(Body::Welcome(_)) | None => {}
+                        if let Some(end) = message.body.and_then(|body| self.on_message(body)) {
+                            return end;
                         }
                     }
                     Ok(None) => {
                         info!("the leader closed the stream");
+                        return SessionStreamEnd::Lost;
+                    }
+                    // Only a leader of an earlier release puts everything into one message.
+                    Err(status) if status.code() == tonic::Code::OutOfRange => {
+                        error!(
+                            reason = status.message(),
+                            "the assignments exceed the leader's limit; upgrade the masters"
+                        );
                         return SessionStreamEnd::Lost;
                     }
                     Err(status) => {
@@ -709,18 +711,56 @@ impl SessionService {
         }
     }
 
-    fn on_assignments(&mut self, mut wire: wire::Assignments) {
-        wire.restore_texts();
+    /// Handles a message after the welcome. Returns why the stream ends, if it does.
+    fn on_message(&mut self, body: Body) -> Option<SessionStreamEnd> {
+        let workload: Result<_, Malformed> = match body {
+            Body::Changes(changes) => self.decoder.decode(changes),
+            Body::Assignments(assignments) => Workload::of_message(assignments).map(Some),
+            Body::Ack(ack) => {
+                if self.on_ack(ack) {
+                    return None;
+                }
+                info!("a newer leader was heard, leaving this one");
+                return Some(SessionStreamEnd::Lost);
+            }
+            Body::Rejected(rejected) => {
+                return Some(match self.on_rejected("leader", rejected) {
+                    Ok(()) => SessionStreamEnd::Lost,
+                    Err(error) => SessionStreamEnd::Fatal(error),
+                });
+            }
+            // Passwords that servers have refused to other masters or workers.
+            Body::Refusals(refusals) => {
+                background::import(&refusals);
+                return None;
+            }
+            Body::Welcome(_) => return None,
+        };
+
+        match workload {
+            Ok(workload) => {
+                self.on_workload(workload?);
+                None
+            }
+            // The next stream begins with complete assignments.
+            Err(error) => {
+                warn!(%error, "cannot read the assignments, reconnecting");
+                Some(SessionStreamEnd::Lost)
+            }
+        }
+    }
+
+    fn on_workload(&mut self, wire: Workload) {
         let Some(cluster_id) = self.cluster_id.clone() else { return };
         let mut subtasks = BTreeMap::new();
         let mut former = BTreeMap::new();
-        let peer_source_yamls = wire.peer_source_yamls.into();
+        self.peers = self.peers.replaced_by(wire.peers);
 
         for one in wire.subtasks {
-            let known = assignment::parse_former(&one);
+            let known = assignment::parse_former(&one.assignment);
             match assignment::parse(one) {
                 Ok((id, mut assignment)) => {
-                    assignment.peer_source_yamls.clone_from(&peer_source_yamls);
+                    assignment.peer_source_yamls.clone_from(&self.peers);
                     assignment.issuer.raft_group.clone_from(&wire.raft_group);
                     former.extend(known.map(|known| (id.clone(), known)));
                     subtasks.insert(id, assignment);
@@ -740,7 +780,7 @@ impl SessionService {
             subtasks,
             former,
             ending: assignment::parse_ending(wire.ending),
-            relays: assignment::parse_relays(wire.relays, wire.relay_texts, &self.keys.in_use),
+            relays: assignment::parse_relays(wire.relays, &self.keys.in_use),
         };
 
         self.desired.send_if_modified(|old| {

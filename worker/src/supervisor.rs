@@ -170,6 +170,11 @@ impl SupervisorService {
             }
         }
 
+        // Each `reconcile` visits all subtasks, and hundreds may end together.
+        while let Ok(id) = self.ended_rx.try_recv() {
+            self.running.remove(&id);
+        }
+
         self.reconcile();
         true
     }
@@ -351,8 +356,8 @@ mod tests {
             epoch: Epoch(5),
             desired_stage: Stage::Paused,
             desired_revision: 1,
-            task_yaml: String::new(),
-            source_yaml: String::new(),
+            task_yaml: Default::default(),
+            source_yaml: Default::default(),
             peer_source_yamls: Default::default(),
             created: 1,
             start_time: None,

@@ -2,6 +2,7 @@
 //! after defaults and checks. The module `raw` has the keys as they are written.
 
 pub mod addresses;
+mod ca_bundle;
 mod external;
 pub mod raw;
 
@@ -9,7 +10,10 @@ use std::{collections::BTreeMap, fmt};
 
 use serde::{Deserialize, Serialize};
 
-pub use self::external::{AllowedPasswords, ExternalPassword};
+pub use self::{
+    ca_bundle::CaBundle,
+    external::{AllowedPasswords, ExternalPassword},
+};
 
 /// A resolved connection description. The password is decrypted; `Debug` does not show it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -85,7 +89,7 @@ impl fmt::Debug for PrivateKey {
 /// TLS towards a database, as PEM bytes (dmctl reads the files before it sends a config).
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct TlsConfig {
-    pub ca_pem: Option<Vec<u8>>,
+    pub ca_pem: Option<CaBundle>,
     pub cert_pem: Option<Vec<u8>>,
     pub key_pem: Option<PrivateKey>,
     /// The server's certificate must be for one of these names; empty: for any.

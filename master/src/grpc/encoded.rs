@@ -33,7 +33,7 @@ async fn send(
     request: Request<Vec<u8>>,
 ) -> Result<Response<Vec<u8>>, Status> {
     let path = path(method)?;
-    let mut client = Grpc::new(master).max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
+    let mut client = Grpc::new(master).max_decoding_message_size(dm_proto::MAX_ANSWER_BYTES);
     client
         .ready()
         .await

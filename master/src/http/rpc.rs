@@ -29,7 +29,7 @@ impl LocalMaster {
         let request = Request::from_parts(MetadataMap::new(), self.caller.clone(), message);
         // `Grpc::ready` need not be awaited, because an axum router is always ready.
         let mut client =
-            Grpc::new(self.service.clone()).max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
+            Grpc::new(self.service.clone()).max_decoding_message_size(dm_proto::MAX_ANSWER_BYTES);
         Ok(client.unary(request, path, Verbatim).await?.into_inner())
     }
 }

@@ -1,40 +1,50 @@
 //! The assignments of one worker, made from the state. The list is always complete: the worker ends
 //! every subtask that is not in it.
 //!
-//! `worker_stream.rs` builds this message whenever the worker's session is woken. It also has the
+//! `worker_stream` builds this list whenever the worker's session is woken. It also has the
 //! configurations of each task's other sources (*peers*), which the worker reads to validate merged
 //! tables.
 
-use std::collections::BTreeSet;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    sync::Arc,
+};
 
 use dm_config::SourceConfig;
-use dm_model::{SessionId, SourceId, SubtaskId, TaskName};
-use dm_proto::{pb, session as wire};
+use dm_model::{Revision, SessionId, SourceId, SubtaskId, TaskName};
+use dm_proto::{
+    pb, session as wire,
+    text::Text,
+    workload::{self, Workload},
+};
 use dm_state::{
     State,
     record::{
-        DesiredStage, Operator, OperatorAction, OperatorAt, OperatorId, ReportedProgress, Source,
-        Subtask, TableAction, TableCommand,
+        ConfigText, DesiredStage, Operator, OperatorAction, OperatorAt, OperatorId,
+        ReportedProgress, Source, Subtask, TableAction, TableCommand,
     },
 };
 
 use crate::leader_state::statuses::{Reported, Statuses};
 
-/// The message for the worker of `session`. Subtasks that are finished or stopped, and those of a
+/// Finds the relay logs of one worker. It reads each version of a source's file only once.
+#[derive(Debug, Default)]
+pub(crate) struct RelayLogs {
+    is_enabled: BTreeMap<SourceId, (Revision, bool)>,
+}
+
+/// The workload of the worker of `session`. Subtasks that are finished or stopped, and those of a
 /// source that is being moved away, are listed in `ending` instead of `subtasks`. The leader
 /// releases a stopped or moving subtask when the worker no longer reports it.
 ///
-/// The caller sets `raft_group`, and calls `share_texts`, which fills `texts`, `task_text` and
-/// `source_text`.
-pub fn for_session(state: &State, session: SessionId) -> wire::Assignments {
+/// The caller sets `raft_group` and `relays`.
+pub fn for_session(state: &State, session: SessionId) -> Workload {
     let mut subtasks = Vec::new();
     let mut ending = Vec::new();
-    let mut peers = BTreeSet::new();
-    let mut relays = Vec::new();
-    let mut relay_texts = Vec::new();
+    let mut own_sources: BTreeMap<&TaskName, Vec<&SourceId>> = BTreeMap::new();
 
     for assignment in state.assignment_for(session) {
-        relays.extend(relay(state, assignment.source, &mut relay_texts));
         for (epoch, subtask) in &assignment.owned {
             if assignment.draining
                 || subtask.finished
@@ -48,16 +58,13 @@ pub fn for_session(state: &State, session: SessionId) -> wire::Assignments {
                 continue;
             }
 
-            let of_task = state.subtasks_of_task(&subtask.id.task).map(|peer| &peer.id.source);
-            peers.extend(of_task.filter(|source| **source != subtask.id.source).cloned());
-            subtasks.push(wire::Assignment {
+            own_sources.entry(&subtask.id.task).or_default().push(&subtask.id.source);
+            let message = wire::Assignment {
                 task: subtask.id.task.to_string(),
                 source: subtask.id.source.to_string(),
                 epoch: epoch.0,
                 desired_stage: pb::Stage::from(subtask.desired_stage.stage()).into(),
                 desired_revision: subtask.desired_revision.0,
-                task_yaml: subtask.config.as_str().to_owned(),
-                source_yaml: assignment.source.config.as_str().to_owned(),
                 start_time: start_time(subtask),
                 operators: subtask
                     .operators
@@ -68,71 +75,88 @@ pub fn for_session(state: &State, session: SessionId) -> wire::Assignments {
                 task_submitted_ms: subtask.submitted_at.map_or(0, |time| time.0),
                 source_submitted_ms: assignment.source.submitted_at.map_or(0, |time| time.0),
                 former: subtask.progress.as_ref().map(former),
-                task_text: 0,
-                source_text: 0,
                 created: subtask.created.0,
                 table_commands: subtask
                     .table_commands
                     .iter()
                     .map(|(id, one)| table_command(*id, one))
                     .collect(),
+                ..wire::Assignment::default()
+            };
+            subtasks.push(workload::Subtask {
+                assignment: message,
+                task_file: text_of(&subtask.config),
+                source_file: text_of(&assignment.source.config),
             });
         }
     }
 
-    let peer_source_yamls =
-        peers.iter().filter_map(|id| Some(state.source(id)?.config.as_str().to_owned())).collect();
+    // A worker's own source is a peer too if the worker has a second source of the same task.
+    let mut peers = BTreeSet::new();
+    for (task, own) in own_sources {
+        let sources = state.subtasks_of_task(task).map(|peer| &peer.id.source);
+        peers.extend(sources.filter(|source| own != [*source]));
+    }
+    let peers = peers.into_iter().filter_map(|id| state.source(id));
 
-    wire::Assignments {
+    Workload {
         revision: state.applied().0,
         subtasks,
         ending,
-        texts: Vec::new(),
-        peer_source_yamls,
-        relays,
-        relay_texts,
-        raft_group: String::new(),
+        peers: peers.map(|source| text_of(&source.config)).collect(),
+        ..Workload::default()
     }
 }
 
-/// The relay log that the worker keeps for `source`, with the subtasks that read it. `None` without
-/// `enable-relay`. Each task file is added to `texts` once and referred to by its index, because a
-/// sharded task has the same file on many sources.
-fn relay(state: &State, source: &Source, texts: &mut Vec<String>) -> Option<wire::RelayAssignment> {
-    if !SourceConfig::enables_relay(source.config.as_str()) {
-        return None;
-    }
+impl RelayLogs {
+    /// The relay logs of the sources of `session` that have `enable-relay`.
+    pub(crate) fn of(&mut self, state: &State, session: SessionId) -> Vec<workload::Relay> {
+        let former = mem::take(&mut self.is_enabled);
+        let mut relays = Vec::new();
+        for source in state.sources_on(session) {
+            let is_enabled = match former.get(&source.id) {
+                Some((revision, is_enabled)) if *revision == source.config_revision => *is_enabled,
+                Some(_) | None => SourceConfig::enables_relay(source.config.as_str()),
+            };
 
-    let consumer = |subtask: &Subtask| {
-        let idx =
-            texts.iter().position(|text| text == subtask.config.as_str()).unwrap_or_else(|| {
-                texts.push(subtask.config.as_str().to_owned());
-                texts.len() - 1
-            });
-        let has_start_time = !start_time(subtask).is_empty();
-
-        wire::RelayConsumer {
-            task: subtask.id.task.to_string(),
-            task_text: idx as u32,
-            has_start_time,
+            self.is_enabled.insert(source.id.clone(), (source.config_revision, is_enabled));
+            if is_enabled {
+                relays.push(relay(state, source));
+            }
         }
+
+        relays
+    }
+}
+
+/// The relay log that the worker keeps for `source`, with the subtasks that read it.
+fn relay(state: &State, source: &Source) -> workload::Relay {
+    let consumer = |subtask: &Subtask| workload::Consumer {
+        task: subtask.id.task.to_string(),
+        task_file: text_of(&subtask.config),
+        has_start_time: !start_time(subtask).is_empty(),
     };
 
-    Some(wire::RelayAssignment {
-        source_yaml: source.config.as_str().to_owned(),
-        paused: source.is_relay_paused,
+    workload::Relay {
+        source_file: text_of(&source.config),
+        is_paused: source.is_relay_paused,
         revision: source.config_revision.0,
         consumers: state
             .subtasks_of_source(&source.id)
             .filter(|subtask| !subtask.finished)
             .map(consumer)
             .collect(),
-    })
+    }
+}
+
+/// It shares the state's memory, by which a stream recognizes the files that it has sent.
+fn text_of(file: &ConfigText) -> Text {
+    Arc::clone(&file.0).into()
 }
 
 /// Adds the last reported lag of each subtask. Only this leader's memory has it.
-pub fn report_lag(assignments: &mut wire::Assignments, statuses: &Statuses) {
-    for subtask in &mut assignments.subtasks {
+pub fn report_lag(workload: &mut Workload, statuses: &Statuses) {
+    for subtask in workload.subtasks.iter_mut().map(|it| &mut it.assignment) {
         let names =
             (TaskName::parse(subtask.task.as_str()), SourceId::parse(subtask.source.as_str()));
         if let (Some(former), (Ok(task), Ok(source))) = (&mut subtask.former, names) {

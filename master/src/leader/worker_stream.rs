@@ -10,6 +10,7 @@
 //! A *refusal* in `send_refusals` is a password that a database server has rejected. Members share
 //! these through the leader, so that their automatic logins do not lock the account.
 
+mod delivery;
 mod in_flight;
 mod live_owners;
 mod lost_entries;
@@ -34,14 +35,14 @@ use dm_state::{
 };
 use tokio::{
     net::TcpStream,
-    sync::mpsc,
-    time::{sleep, timeout},
+    sync::mpsc::{self, error::TrySendError},
+    time::{Instant, sleep, timeout, timeout_at},
 };
 use tonic::{Status, Streaming};
-use tracing::{debug, info, warn};
+use tracing::{debug, error, info, warn};
 
-use self::in_flight::InFlight;
-use super::{LeaderState, assignments, heartbeat, now, reports, version};
+use self::{delivery::Delivery, in_flight::InFlight};
+use super::{LeaderState, heartbeat, now, reports, version};
 use crate::{
     context::Context,
     error::Error,
@@ -55,6 +56,9 @@ const HELLO_LIMIT: Duration = Duration::from_secs(5);
 pub const HEARTBEAT: Duration = Duration::from_millis(500);
 /// Messages that wait to be sent. When there are more, acknowledgements are left out.
 pub const OUTBOX: usize = 16;
+/// Assignments wait until the outbox has room for this many messages, so that acknowledgements
+/// find room.
+const ROOM: usize = OUTBOX / 2;
 /// The longest wait for a worker that does not read.
 const SEND_LIMIT: Duration = Duration::from_secs(3);
 /// A session that was heard within this time keeps its name. A killed process has lost its stream
@@ -148,7 +152,7 @@ pub async fn serve(
     }
 
     info!(%worker, %session, addr = hello.advertise_addr, "worker attached");
-    let end = converse(&context, &leading, &stream, &mut inbox, &outbox).await;
+    let end = converse(&context, &leading, &stream, &hello, &mut inbox, &outbox).await;
     finish(&context, &leading, &stream, &worker, &hello.advertise_addr, &outbox, end).await;
 }
 
@@ -268,6 +272,7 @@ async fn converse(
     context: &Context,
     leading: &Arc<LeaderState>,
     stream: &SessionStream,
+    hello: &wire::Hello,
     inbox: &mut Streaming<WorkerMessage>,
     outbox: &Outbox,
 ) -> WorkerStreamEnd {
@@ -284,7 +289,8 @@ async fn converse(
         return WorkerStreamEnd::Broken;
     }
 
-    let mut sent: Option<wire::Assignments> = None;
+    let mut delivery = Delivery::new(hello);
+    let mut send_deadline = Instant::now();
     let in_flight = InFlight::default();
     // `wake` means that the assignments may have changed. This triggers the first ones.
     stream.wake.notify_one();
@@ -299,7 +305,16 @@ async fn converse(
                     return WorkerStreamEnd::Broken;
                 }
             }
-            () = stream.wake.notified() => {
+            room = timeout_at(send_deadline, outbox.reserve_many(ROOM)),
+                if delivery.is_sending() =>
+            {
+                let Ok(Ok(mut room)) = room else { return WorkerStreamEnd::Broken };
+                if let Some(permit) = room.next() {
+                    permit.send(Ok(LeaderMessage { body: delivery.pop() }));
+                }
+                send_deadline = Instant::now() + SEND_LIMIT;
+            }
+            () = stream.wake.notified(), if !delivery.is_sending() => {
                 if !leading.sessions.is_current(stream)
                     && leading.cluster.local().session(stream.session).is_some()
                 {
@@ -311,37 +326,39 @@ async fn converse(
                     return WorkerStreamEnd::Expired;
                 }
 
-                let mut next = assignments::for_session(&state, stream.session);
-                assignments::report_lag(&mut next, &leading.statuses);
-                next.raft_group = leading.cluster.node().group_id().to_owned();
-                next.share_texts();
-                leading.sessions.mark_notified(&state, stream.session, next.revision);
-
-                // the revision is sent even if nothing else is new: it shows what the worker has
-                // seen
-                if sent.as_ref().is_none_or(|sent| *sent != next) {
-                    let message = LeaderMessage { body: Some(Down::Assignments(next.clone())) };
-                    if !send(outbox, message).await {
-                        return WorkerStreamEnd::Broken;
-                    }
-                    sent = Some(next);
+                if delivery.update(leading, &state, stream.session).is_err() {
+                    error!(
+                        worker = hello.worker,
+                        "this worker's release accepts only 32 MiB of assignments; upgrade it"
+                    );
                 }
+                send_deadline = Instant::now() + SEND_LIMIT;
             }
             // cancel safe: a partly received message stays in the stream
             message = inbox.message() => match message {
-                Ok(Some(WorkerMessage { body: Some(Up::Heartbeat(heartbeat)) })) => {
+                Ok(Some(WorkerMessage { body: Some(Up::Heartbeat(mut heartbeat)) })) => {
                     leading.sessions.heard(stream, now(), heartbeat.leaving);
                     if heartbeat.handing_over {
                         leading.sessions.note_handing_over(stream.session);
                     }
 
-                    let ack =
+                    // Probes are test logins to database servers. The heartbeat brings the worker's
+                    // results, and the acknowledgement carries the next requests.
+                    let results = std::mem::take(&mut heartbeat.probe_results);
+                    let probes = leading.logins.exchange(stream.session, results);
+                    let mut ack =
                         take_heartbeat(context, leading, stream.session, &in_flight, heartbeat);
 
-                    // If the queue is full, this acknowledgement is dropped: older ones are still
-                    // being sent.
-                    if let Err(mpsc::error::TrySendError::Closed(_)) = outbox.try_send(Ok(ack)) {
-                        return WorkerStreamEnd::Broken;
+                    match outbox.try_reserve() {
+                        Ok(permit) => {
+                            for (probe, login) in probes {
+                                ack.probes.push(delivery.probe(probe, login));
+                            }
+                            permit.send(Ok(LeaderMessage { body: Some(Down::Ack(ack)) }));
+                        }
+                        // This acknowledgement is dropped: older ones are still being sent.
+                        Err(TrySendError::Full(())) => {}
+                        Err(TrySendError::Closed(())) => return WorkerStreamEnd::Broken,
                     }
                 }
                 Ok(Some(WorkerMessage { body: Some(Up::Credentials(credentials)) })) => {
@@ -376,19 +393,16 @@ fn take_credentials(leading: &LeaderState, session: SessionId, credentials: Cred
     }
 }
 
-/// Handles a heartbeat without waiting for anything, and answers it.
+/// Handles a heartbeat without waiting for anything, and returns its answer without probes.
 fn take_heartbeat(
     context: &Context,
     leading: &Arc<LeaderState>,
     session: SessionId,
     in_flight: &InFlight,
-    mut message: wire::Heartbeat,
-) -> LeaderMessage {
+    message: wire::Heartbeat,
+) -> wire::Ack {
     let state = leading.cluster.local();
     let seq = message.seq;
-    // Probes are test logins to database servers. The heartbeat brings the worker's results, and
-    // the acknowledgement carries the next requests.
-    let probes = leading.logins.exchange(session, std::mem::take(&mut message.probe_results));
     let heartbeat = heartbeat::read(message);
     leading.statuses.take(&state, session, &heartbeat);
     context.metrics.reports_ignored(reports::n_ignored(&state, session, &heartbeat));
@@ -420,18 +434,16 @@ fn take_heartbeat(
         });
     }
 
-    let ack = wire::Ack {
+    wire::Ack {
         seq,
         leader_id: leading.token.node,
         term: leading.token.term,
         quorum_lease_valid: leading.cluster.has_quorum_lease(),
         revision: state.applied().0,
-        probes,
+        probes: Vec::new(),
         master_addrs: context.cluster.client_addresses(),
         proxy_certificates: state.access_rules().proxy_certificates(),
-    };
-
-    LeaderMessage { body: Some(Down::Ack(ack)) }
+    }
 }
 
 fn welcome(

@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use dm_config::SecretKey;
+use dm_config::{SecretKey, db::DbConfig};
 use dm_model::{SessionId, SourceId};
 use dm_proto::{
     session::{self as wire, probe_result},
@@ -43,8 +43,8 @@ const PASSWORD_DENIED: i32 = 61362;
 #[derive(Default)]
 pub struct Logins {
     reach: Mutex<Reach>,
-    /// The connection settings of each server as JSON, which a probe carries in its field `login`.
-    texts: Mutex<BTreeMap<Server, Arc<str>>>,
+    /// The connection settings of each server, which its probes carry.
+    databases: Mutex<BTreeMap<Server, Arc<DbConfig>>>,
 }
 
 impl Logins {
@@ -63,12 +63,13 @@ impl Logins {
         self.reach.lock().move_reason(state, source, now())
     }
 
-    /// Takes the results in a heartbeat, and returns the probes for its answer.
+    /// Takes the results in a heartbeat, and returns the probes for its answer. Each still lacks
+    /// its login, which is returned beside it.
     pub(crate) fn exchange(
         &self,
         session: SessionId,
         results: Vec<wire::ProbeResult>,
-    ) -> Vec<wire::Probe> {
+    ) -> Vec<(wire::Probe, DbConfig)> {
         let mut reach = self.reach.lock();
         let at = now();
         for result in results {
@@ -84,15 +85,16 @@ impl Logins {
             reach.on_outcome(session, Server(result.server), result.number, outcome, at);
         }
 
-        let texts = self.texts.lock();
+        let databases = self.databases.lock();
         let probes = reach.take_probes(session, at).into_iter().filter_map(|probe| {
-            Some(wire::Probe {
+            let message = wire::Probe {
                 server: probe.server.0,
                 number: probe.number,
                 witness: probe.is_witness,
-                login: texts.get(&probe.server)?.to_string(),
                 password_valid: probe.is_password_valid,
-            })
+                ..wire::Probe::default()
+            };
+            Some((message, DbConfig::clone(databases.get(&probe.server)?)))
         });
 
         probes.collect()
@@ -118,7 +120,7 @@ pub(crate) async fn follow_tasks(leading: Arc<LeaderState>, key: Option<SecretKe
 
         if let Some(needs) = needs {
             leading.credentials.set_accounts(needs.accounts);
-            *leading.logins.texts.lock() = needs.texts;
+            *leading.logins.databases.lock() = needs.databases;
             leading.logins.reach.lock().set_needs(needs.servers);
         }
 

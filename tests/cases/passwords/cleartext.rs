@@ -18,11 +18,12 @@ async fn a_token_is_sent_only_on_request_to_a_verified_server() -> Result<()> {
     let token = "s3cret&%".repeat(256);
     let shop = Shop::start(&token).await?;
     let mut gateway = TokenGateway::start(shop.folder.path(), shop.pair.source.port()).await?;
-    let verified = TlsConfig { ca_pem: Some(fs::read(&gateway.ca)?), ..TlsConfig::default() };
+    let verified =
+        TlsConfig { ca_pem: Some(fs::read(&gateway.ca)?.into()), ..TlsConfig::default() };
 
     let named =
         |name: &str| TlsConfig { cert_allowed_cn: vec![name.to_owned()], ..verified.clone() };
-    let stranger = Some(fs::read(Authority::create(shop.folder.path(), "stranger")?.ca())?);
+    let stranger = Some(fs::read(Authority::create(shop.folder.path(), "stranger")?.ca())?.into());
     let cases = [
         (false, None, Some(61363)),
         (false, Some(verified.clone()), Some(61363)),

@@ -38,7 +38,8 @@ async fn every_method(kind: Version, setup: &[&str], methods: &[(&str, &str)]) -
         root.query_drop(*sql).await?;
     }
 
-    let tls = TlsConfig { ca_pem: Some(std::fs::read(authority.ca())?), ..TlsConfig::default() };
+    let tls =
+        TlsConfig { ca_pem: Some(std::fs::read(authority.ca())?.into()), ..TlsConfig::default() };
     for (user, identified) in methods {
         root.query_drop(format!("CREATE USER '{user}'@'%' IDENTIFIED {identified}"))
             .await
@@ -106,7 +107,7 @@ async fn names(server: &Server, tls: &TlsConfig) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let stranger = Authority::create(folder.path(), "stranger")?;
     let of_stranger =
-        TlsConfig { ca_pem: Some(std::fs::read(stranger.ca())?), ..TlsConfig::default() };
+        TlsConfig { ca_pem: Some(std::fs::read(stranger.ca())?.into()), ..TlsConfig::default() };
     ensure!(
         get_in(&DbConfig { tls: Some(of_stranger), ..server.config() }).await.is_err(),
         "another authority's certificate got in"
@@ -176,8 +177,10 @@ async fn a_server_with_only_old_tls_is_named_as_such() -> Result<()> {
         .with(format!("--ssl-key={}", signed.key.display()));
 
     let server = Server::start(Version::MARIADB_10_11, options).await?;
-    let tls =
-        Some(TlsConfig { ca_pem: Some(std::fs::read(authority.ca())?), ..TlsConfig::default() });
+    let tls = Some(TlsConfig {
+        ca_pem: Some(std::fs::read(authority.ca())?.into()),
+        ..TlsConfig::default()
+    });
     let connector = Connector::new(&DbConfig { tls, ..server.config() }, Purpose::Check);
     for error in [connector.connect().await.err(), connector.replica(SILENCE).await.err()] {
         let report = Report::of(&error.context("TLS 1.1 was accepted")?, Retry::Never);

@@ -121,7 +121,7 @@ impl Worker {
                 self.rejected(&rejected);
                 None
             }
-            Body::Ack(_) | Body::Assignments(_) | Body::Refusals(_) => None,
+            Body::Ack(_) | Body::Assignments(_) | Body::Changes(_) | Body::Refusals(_) => None,
         }
     }
 
@@ -159,7 +159,7 @@ impl Worker {
                         Some(Body::Ack(ack)) => {
                             self.prober.begin(Addr::Worker(self.number), ack.probes)
                         }
-                        Some(Body::Welcome(_) | Body::Refusals(_)) | None => {}
+                        Some(Body::Welcome(_) | Body::Changes(_) | Body::Refusals(_)) | None => {}
                     }
                 }
                 Ok(None) => return,

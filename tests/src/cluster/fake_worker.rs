@@ -211,7 +211,7 @@ async fn attach(
                         }
                         return false;
                     }
-                    Some(Down::Ack(_) | Down::Refusals(_)) => {}
+                    Some(Down::Ack(_) | Down::Changes(_) | Down::Refusals(_)) => {}
                     None => return false,
                 }
             }

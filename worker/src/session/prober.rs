@@ -5,9 +5,12 @@
 //! reach that server. `background` withholds logins with a password that was refused, so that the
 //! account is not locked.
 
-use std::num::NonZeroU64;
+use std::{collections::BTreeMap, num::NonZeroU64};
 
-use dm_config::{db::DbConfig, secret};
+use dm_config::{
+    db::{CaBundle, DbConfig},
+    secret,
+};
 use dm_mysql::connector::{
     background,
     login_probe::{self, Outcome},
@@ -22,18 +25,29 @@ pub(super) struct Prober {
     /// Not the session's own runtime, where TLS handshakes would delay heartbeats.
     runtime: Option<Handle>,
     running: JoinSet<ProbeResult>,
+    /// By their `ca_number`. Each stream sends a bundle with the first probe that needs it.
+    bundles: BTreeMap<u32, CaBundle>,
 }
 
 impl Prober {
     /// The probes will run on the caller's runtime.
     pub(super) fn new() -> Self {
-        Self { runtime: Handle::try_current().ok(), running: JoinSet::new() }
+        Self {
+            runtime: Handle::try_current().ok(),
+            running: JoinSet::new(),
+            bundles: BTreeMap::new(),
+        }
     }
 
     pub(super) fn begin(&mut self, probes: Vec<Probe>, key: &PasswordKey) {
         let Some(runtime) = &self.runtime else { return };
         for probe in probes {
-            self.running.spawn_on(run(probe, key.clone()), runtime);
+            if !probe.ca.is_empty() {
+                self.bundles.insert(probe.ca_number, probe.ca.to_vec().into());
+            }
+
+            let bundle = self.bundles.get(&probe.ca_number).cloned();
+            self.running.spawn_on(run(probe, bundle, key.clone()), runtime);
         }
     }
 
@@ -44,8 +58,8 @@ impl Prober {
     }
 }
 
-async fn run(probe: Probe, key: PasswordKey) -> ProbeResult {
-    let (outcome, connection) = match database(&probe, &key) {
+async fn run(probe: Probe, bundle: Option<CaBundle>, key: PasswordKey) -> ProbeResult {
+    let (outcome, connection) = match database(&probe, bundle, &key) {
         Ok(db) => background::run(log_in(&probe, &db)).await,
         Err(outcome) => (outcome, None),
     };
@@ -67,10 +81,21 @@ async fn run(probe: Probe, key: PasswordKey) -> ProbeResult {
 }
 
 /// The error is the outcome of a probe that cannot begin.
-fn database(probe: &Probe, key: &PasswordKey) -> Result<DbConfig, Outcome> {
+fn database(
+    probe: &Probe,
+    bundle: Option<CaBundle>,
+    key: &PasswordKey,
+) -> Result<DbConfig, Outcome> {
     let Ok(mut db) = serde_json::from_str::<DbConfig>(&probe.login) else {
         return Err(Outcome::Inconclusive);
     };
+
+    if probe.ca_number != 0 {
+        let (Some(tls), Some(bundle)) = (&mut db.tls, bundle) else {
+            return Err(Outcome::Inconclusive);
+        };
+        tls.ca_pem = Some(bundle);
+    }
 
     if *key == PasswordKey::Missing && secret::is_encrypted(&db.password.0) {
         return Err(Outcome::Unreachable(format!(

@@ -1,5 +1,7 @@
 //! Masters of another cluster answer at an address that belonged to our cluster.
 
+use dm_proto::workload::Encoder;
+
 use super::*;
 
 const OURS: &str = "ours";
@@ -110,11 +112,11 @@ fn what_ends_for_want_of_a_leader_is_still_ours_and_what_expired_is_not() {
         ..wire::Assignment::default()
     };
 
-    service.on_assignments(wire::Assignments {
+    service.on_message(Body::Assignments(wire::Assignments {
         revision: 9,
         subtasks: vec![assignment],
         ..wire::Assignments::default()
-    });
+    }));
 
     let desired = service.desired();
     let (id, epoch) = desired
@@ -140,7 +142,7 @@ fn what_ends_for_want_of_a_leader_is_still_ours_and_what_expired_is_not() {
 }
 
 #[test]
-fn texts_are_read_from_masters_that_share_them_and_from_those_that_do_not() {
+fn assignments_are_read_in_the_form_of_every_release() {
     let mut service = service(true);
     let subtask = |source: &str| wire::Assignment {
         task: "t".into(),
@@ -154,12 +156,12 @@ fn texts_are_read_from_masters_that_share_them_and_from_those_that_do_not() {
 
     let subtasks = vec![subtask("a"), subtask("b")];
     let whole = wire::Assignments { revision: 9, subtasks, ..wire::Assignments::default() };
-    let mut shared = wire::Assignments { revision: 10, ..whole.clone() };
-    shared.share_texts();
-    assert!(shared.subtasks.iter().all(|one| one.task_yaml.is_empty()), "{shared:?}");
+    let workload = |revision| Workload { revision, ..Workload::of_message(whole.clone()).unwrap() };
+    let shared = Body::Assignments(workload(10).to_message());
+    let changes = Body::Changes(Encoder::default().encode(&workload(11)).remove(0));
 
-    for (revision, message) in [(9, whole), (10, shared)] {
-        service.on_assignments(message);
+    for (revision, message) in [(9, Body::Assignments(whole)), (10, shared), (11, changes)] {
+        assert!(service.on_message(message).is_none());
         let desired = service.desired().borrow().clone().unwrap();
         assert_eq!(desired.revision, revision);
 

@@ -4,34 +4,20 @@
 //! new address or login. The worker's list of them also changes whenever a subtask comes or goes,
 //! which is no reason to interrupt the validators of the others.
 
-use std::{collections::BTreeSet, sync::Arc};
-
-use dm_config::SourceConfig;
-use dm_model::SourceId;
+use dm_subtask::assignment::PeerFiles;
 
 #[derive(Debug, Default)]
 pub(super) struct PeerSources {
-    yamls: Arc<[String]>,
+    files: PeerFiles,
     /// Rises whenever a source stays in the list with another file.
     pub(super) version: u64,
 }
 
 impl PeerSources {
-    pub(super) fn observe(&mut self, yamls: &Arc<[String]>) {
-        // A changed source has its old file only in the old list, and its new file only in the new
-        // one. An added or removed source is in just one of these differences.
-        if !only_in(&self.yamls, yamls).is_disjoint(&only_in(yamls, &self.yamls)) {
-            self.version += 1;
-        }
-        self.yamls = Arc::clone(yamls);
+    pub(super) fn observe(&mut self, files: &PeerFiles) {
+        self.version += u64::from(files.has_update_since(&self.files));
+        self.files = files.clone();
     }
-}
-
-/// The sources of those `yamls` that `others` lacks.
-fn only_in(yamls: &[String], others: &[String]) -> BTreeSet<SourceId> {
-    let others: BTreeSet<&String> = others.iter().collect();
-    let differing = yamls.iter().filter(|yaml| !others.contains(yaml));
-    differing.filter_map(|yaml| Some(SourceConfig::parse(yaml).ok()?.0.source_id)).collect()
 }
 
 #[cfg(test)]
@@ -41,11 +27,11 @@ mod tests {
     #[test]
     fn only_an_updated_source_raises_the_version() {
         let yaml = |(id, host): &(&str, &str)| {
-            format!("source-id: {id}\nfrom: {{host: {host}, port: 3306, user: dm}}\n")
+            format!("source-id: {id}\nfrom: {{host: {host}, port: 3306, user: dm}}\n").into()
         };
         let mut peers = PeerSources::default();
         let mut version_after = |sources: &[(&str, &str)]| {
-            peers.observe(&sources.iter().map(yaml).collect());
+            peers.observe(&PeerFiles::default().replaced_by(sources.iter().map(yaml).collect()));
             peers.version
         };
 

@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 
 use dm_model::{Epoch, SubtaskId};
+use dm_proto::text::Text;
 
 /// What the supervisor runs now.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,7 +21,7 @@ pub struct Have {
     pub operators: Vec<u64>,
     /// The task file last sent to the subtask. Within an epoch, only its `throttle` section
     /// changes.
-    pub task_yaml: String,
+    pub task_yaml: Text,
     /// The version of the other sources' files that were last sent to the subtask.
     pub peers_version: u64,
     /// The subtask was asked to stop, and will exit by itself.
@@ -33,7 +34,7 @@ pub struct Want {
     pub epoch: Epoch,
     pub revision: u64,
     pub operators: Vec<u64>,
-    pub task_yaml: String,
+    pub task_yaml: Text,
     pub peers_version: u64,
 }
 
@@ -103,7 +104,7 @@ mod tests {
             epoch: Epoch(epoch),
             revision,
             operators: vec![7],
-            task_yaml: String::new(),
+            task_yaml: Text::default(),
             peers_version: 0,
             ending,
         }
@@ -114,7 +115,7 @@ mod tests {
             epoch: Epoch(epoch),
             revision,
             operators: vec![7],
-            task_yaml: String::new(),
+            task_yaml: Text::default(),
             peers_version: 0,
         }
     }

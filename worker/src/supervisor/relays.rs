@@ -22,6 +22,8 @@ pub struct Relays {
     local_folder: Option<String>,
     /// The service of a disabled relay log stays, idle, so that two never run for one source.
     services: BTreeMap<SourceId, DropGuard>,
+    /// What the services were last configured from.
+    configured: Option<(Vec<RelayAssignment>, PasswordKey)>,
 }
 
 impl Relays {
@@ -31,6 +33,7 @@ impl Relays {
             worker: folder_name(config.name.as_str()),
             local_folder: config.relay_dir.clone(),
             services: BTreeMap::new(),
+            configured: None,
         }
     }
 
@@ -40,6 +43,13 @@ impl Relays {
         statuses: &StatusRegistry,
         tasks: &Tasks,
     ) {
+        // Most assignments change no relay log, and `settings` parses each source's file.
+        let assigned = Some((desired.relays.clone(), desired.secret_key.clone()));
+        if assigned == self.configured {
+            return;
+        }
+        self.configured = assigned;
+
         let mut wanted = BTreeMap::new();
         for relay in &desired.relays {
             match self.settings(relay, &desired.secret_key) {

@@ -15,7 +15,7 @@ use dm_runtime::Tasks;
 use dm_subtask::{
     end::{Stop, UnitEnd},
     ownership::Ownership,
-    validation::{peers, subtask},
+    validation::subtask,
 };
 use dm_validator::{Inbox, Replication};
 use tokio_util::task::AbortOnDropHandle;
@@ -27,11 +27,14 @@ pub(super) fn spawn(ownership: &Ownership, mut inbox: Inbox) -> AbortOnDropHandl
     let mut subtask = subtask(ownership, Replication::Running);
     let mut desired = ownership.context.desired.clone();
     let key = ownership.context.secret_key.clone();
+    let starts = ownership.context.start_slot.queue().clone();
     let validate = async move {
+        starts.yield_to_starts().await;
+
         loop {
             let assignment = desired.borrow_and_update().clone();
             subtask.peers =
-                peers(&assignment.task_yaml, &assignment.peer_source_yamls, &key, &subtask.config);
+                assignment.peer_source_yamls.resolve(&assignment.task_yaml, &key, &subtask.config);
 
             let changed = async {
                 desired

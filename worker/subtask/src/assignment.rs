@@ -4,9 +4,10 @@
 //! A *binlog operator* is a stored `binlog skip`, `replace` or `inject`. The *consumers* of a relay
 //! log are the tasks that read its source.
 
+mod peer_files;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
     time::Duration,
 };
 
@@ -18,8 +19,12 @@ use dm_model::{
 use dm_proto::{
     convert::{location_of, stage_of, unit_of},
     pb, session,
+    text::Text,
+    workload,
 };
 use dm_relay::Consumer;
+
+pub use self::peer_files::PeerFiles;
 
 /// How the passwords in the texts of tasks and sources are decrypted.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,7 +64,7 @@ pub struct Assignments {
 /// A source whose relay log this worker writes.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RelayAssignment {
-    pub source_yaml: String,
+    pub source_yaml: Text,
     pub is_paused: bool,
     pub revision: u64,
     pub consumers: Vec<Consumer>,
@@ -104,11 +109,11 @@ pub struct Assignment {
     pub desired_stage: Stage,
     /// Orders the changes of this subtask's desired state within an epoch, such as a pause.
     pub desired_revision: u64,
-    pub task_yaml: String,
-    pub source_yaml: String,
+    pub task_yaml: Text,
+    pub source_yaml: Text,
     /// Source files, including those of the task's other sources, for the validation of merged
     /// tables.
-    pub peer_source_yamls: Arc<[String]>,
+    pub peer_source_yamls: PeerFiles,
     /// The revision in which the subtask was created: it distinguishes the subtask from an earlier
     /// one of the same name.
     pub created: u64,
@@ -228,7 +233,8 @@ pub enum Error {
 ///
 /// # Errors
 /// A name, a stage or an operator is not known: the leader is of a newer version.
-pub fn parse(wire: session::Assignment) -> Result<(SubtaskId, Assignment), Error> {
+pub fn parse(subtask: workload::Subtask) -> Result<(SubtaskId, Assignment), Error> {
+    let workload::Subtask { assignment: wire, task_file, source_file } = subtask;
     let id = SubtaskId::new(TaskName::parse(wire.task)?, SourceId::parse(wire.source)?);
     let stage = pb::Stage::try_from(wire.desired_stage).ok().and_then(stage_of);
     let desired_stage = match stage {
@@ -253,9 +259,9 @@ pub fn parse(wire: session::Assignment) -> Result<(SubtaskId, Assignment), Error
         epoch: Epoch(wire.epoch),
         desired_stage,
         desired_revision: wire.desired_revision,
-        task_yaml: wire.task_yaml,
-        source_yaml: wire.source_yaml,
-        peer_source_yamls: Arc::default(),
+        task_yaml: task_file,
+        source_yaml: source_file,
+        peer_source_yamls: PeerFiles::default(),
         created: wire.created,
         start_time: Some(wire.start_time).filter(|text| !text.is_empty()),
         operators,
@@ -295,28 +301,23 @@ pub fn parse_ending(wire: Vec<session::Ending>) -> BTreeSet<(SubtaskId, Epoch)> 
     wire.into_iter().filter_map(parse).collect()
 }
 
-/// `texts` are the task files to which the consumers refer.
-pub fn parse_relays(
-    wire: Vec<session::RelayAssignment>,
-    texts: Vec<String>,
-    key: &PasswordKey,
-) -> Vec<RelayAssignment> {
-    let texts: Vec<Arc<str>> = texts.into_iter().map(Into::into).collect();
-    let consumer = |one: session::RelayConsumer| Consumer {
+/// Reads the relay logs. `key` decrypts the passwords in their consumers' files.
+pub fn parse_relays(relays: Vec<workload::Relay>, key: &PasswordKey) -> Vec<RelayAssignment> {
+    let consumer = |one: workload::Consumer| Consumer {
         task: one.task,
-        task_yaml: texts.get(one.task_text as usize).cloned().unwrap_or_default(),
+        task_yaml: one.task_file.into(),
         key: key.known().cloned(),
         has_start_time: one.has_start_time,
     };
 
-    let relay = |one: session::RelayAssignment| RelayAssignment {
-        source_yaml: one.source_yaml,
-        is_paused: one.paused,
+    let relay = |one: workload::Relay| RelayAssignment {
+        source_yaml: one.source_file,
+        is_paused: one.is_paused,
         revision: one.revision,
         consumers: one.consumers.into_iter().map(consumer).collect(),
     };
 
-    wire.into_iter().map(relay).collect()
+    relays.into_iter().map(relay).collect()
 }
 
 fn parse_operator(wire: &session::Operator) -> Option<Operator> {
@@ -343,6 +344,10 @@ fn parse_table_command(wire: &session::TableCommand) -> Option<TableCommand> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn parse(assignment: session::Assignment) -> Result<(SubtaskId, Assignment), Error> {
+        super::parse(workload::Subtask { assignment, ..workload::Subtask::default() })
+    }
 
     fn wire() -> session::Assignment {
         session::Assignment {

@@ -1,5 +1,7 @@
 //! The input of a validator: the subtask whose source tables it compares with the target.
 
+use std::sync::Arc;
+
 use dm_config::SubtaskConfig;
 use dm_feed::row_permits::RowPermits;
 use dm_model::{Epoch, Location};
@@ -13,7 +15,7 @@ pub(crate) const OWN: usize = 0;
 pub struct Subtask {
     pub config: SubtaskConfig,
     /// The task's other subtasks. Their sources are read only for merged tables.
-    pub peers: Vec<SubtaskConfig>,
+    pub peers: Vec<Arc<SubtaskConfig>>,
     /// The rules of all other sources in the task file, including those without a subtask.
     pub others: OtherSources,
     /// The worker's fencing token. Results are stored only until a validator with a newer one has
@@ -46,7 +48,7 @@ pub enum Replication {
 
 impl Subtask {
     pub(crate) fn source(&self, source_idx: usize) -> &SubtaskConfig {
-        source_idx.checked_sub(1).map_or(&self.config, |peer_idx| &self.peers[peer_idx])
+        source_idx.checked_sub(1).map_or(&self.config, |peer_idx| &*self.peers[peer_idx])
     }
 
     pub(crate) fn is_replicating(&self) -> bool {

@@ -8,7 +8,7 @@ use dm_ddl::{
     table::{Table, parse_create},
 };
 use dm_model::{Epoch, SubtaskId, TableName, UnixMillis};
-use dm_proto::session::Assignment;
+use dm_proto::{session::Assignment, workload::Subtask};
 use dm_shard::{Announcement, LockAnswer, Member, MemberState, MergedTable, ShardReport, Verdict};
 use dm_subtask::{assignment, lock_client::LockClient};
 use dm_tests::wait;
@@ -43,7 +43,8 @@ impl Shards {
         n_tables: usize,
         n_targets: usize,
     ) -> Result<Self> {
-        let (id, assigned) = assignment::parse(assigned)?;
+        let (id, assigned) =
+            assignment::parse(Subtask { assignment: assigned, ..Subtask::default() })?;
         let first = table_def(0)?;
         let member = |n: usize| Member {
             table: TableName::new("shop", format!("orders_{n:04}")),

@@ -274,7 +274,8 @@ impl Security {
             };
 
         let tls = TlsConfig {
-            ca_pem: part("ssl-ca", &self.ssl_ca_bytes, &self.ssl_ca_base64, &self.ssl_ca)?,
+            ca_pem: part("ssl-ca", &self.ssl_ca_bytes, &self.ssl_ca_base64, &self.ssl_ca)?
+                .map(Into::into),
             cert_pem: part(
                 "ssl-cert",
                 &self.ssl_cert_bytes,

@@ -95,7 +95,7 @@ fn secrets_reach_the_files_but_not_the_arguments() {
     let stored = SourceConfig::parse(&files.sources[0]).unwrap().0.database(None).unwrap();
     assert_eq!(stored, draft.sources[0].config().unwrap());
     assert_eq!((stored.user.as_str(), stored.password.0.as_str()), ("a@b", "s3cret%41"));
-    assert_eq!(stored.tls.unwrap().ca_pem.unwrap(), b"CA");
+    assert_eq!(&stored.tls.unwrap().ca_pem.unwrap()[..], b"CA");
 }
 
 #[test]

@@ -44,7 +44,7 @@ pub(super) fn from_section(section: &Db, default_port: u16) -> Value {
         |bytes: Option<Vec<u8>>| String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned();
     let security = db.tls.map(|tls| {
         json!({
-            "ssl_ca_content": pem(tls.ca_pem),
+            "ssl_ca_content": pem(tls.ca_pem.map(|ca| ca.to_vec())),
             "ssl_cert_content": pem(tls.cert_pem),
             "ssl_key_content": pem(tls.key_pem.map(|key| key.0)),
             "cert_allowed_cn": tls.cert_allowed_cn,

@@ -306,7 +306,7 @@ mod tests {
         let [first, key, second] =
             [block("CERTIFICATE", "AA"), block("PRIVATE KEY", "BB"), block("CERTIFICATE", "CC")];
         let tls = TlsConfig {
-            ca_pem: Some(format!("{key}{first}{key}{second}").into()),
+            ca_pem: Some(format!("{key}{first}{key}{second}").into_bytes().into()),
             key_pem: Some(PrivateKey(key.into())),
             verify_identity: true,
             ..TlsConfig::default()

@@ -111,7 +111,8 @@ fn an_assignment_has_all_a_worker_needs() {
 
     let [one] = &assignments.subtasks[..] else { panic!("{assignments:?}") };
 
-    assert_eq!((one.task_yaml.as_str(), one.source_yaml.as_str()), ("task", "source"));
+    assert_eq!((one.task_file.as_str(), one.source_file.as_str()), ("task", "source"));
+    let one = &one.assignment;
     assert_eq!((one.epoch, one.start_time.as_str()), (owner(&state).0, "2026-01-01 00:00:00"));
     assert_eq!(one.operators[0].position, "b.000001:7");
 }
@@ -132,7 +133,7 @@ fn a_successor_is_told_how_far_its_task_is() {
     let reported = |state: &State, statuses: &Statuses| {
         let mut assignments = assignments::for_session(state, SESSION);
         assignments::report_lag(&mut assignments, statuses);
-        assignments.subtasks.remove(0).former
+        assignments.subtasks.remove(0).assignment.former
     };
     let statuses = Statuses::default();
     assert_eq!(reported(&state, &statuses), None, "nobody has run it");

@@ -3,7 +3,7 @@
 //!
 //! The leader needs them for *probes*: test logins by which workers show that they reach the
 //! servers of a source. A `Server` is a hash of an address with its account and password. Its
-//! *login* is these connection settings as JSON, which a probe carries.
+//! *login* is these connection settings, which a probe carries.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,6 +15,7 @@ use std::{
 use dm_config::{SecretKey, SourceConfig, TaskConfig, db::DbConfig, secret};
 use dm_model::{Revision, SourceId};
 use dm_mysql::connector::background;
+use dm_proto::text::Text;
 use dm_state::{
     State,
     record::{DesiredStage, Subtask},
@@ -25,7 +26,7 @@ use dm_state::{
 #[derive(Default)]
 pub(super) struct Needs {
     pub(super) servers: BTreeMap<SourceId, BTreeSet<Server>>,
-    pub(super) texts: BTreeMap<Server, Arc<str>>,
+    pub(super) databases: BTreeMap<Server, Arc<DbConfig>>,
     /// The accounts (`user@host:port`) of each source and of its tasks' targets, by which the
     /// leader finds the sources to warn about a refused password. Unlike `servers`, this includes
     /// those of paused subtasks, which are not probed.
@@ -40,12 +41,12 @@ pub(super) struct Catalog {
     /// subtask with its desired stage. `update` compares them to notice a change.
     revisions: Vec<(SourceId, Revision, Option<DesiredStage>)>,
     /// The parsed files, by their text.
-    files: BTreeMap<Arc<str>, File>,
+    files: BTreeMap<Text, File>,
 }
 
 #[derive(Clone, Default)]
 struct File {
-    logins: Vec<(Server, Arc<str>)>,
+    logins: Vec<(Server, Arc<DbConfig>)>,
     accounts: Vec<String>,
     /// The task, or the source's relay log, connects to the source.
     reads_source: bool,
@@ -74,9 +75,10 @@ impl Catalog {
         // The cache is rebuilt from the texts that are still in use, which drops all others.
         let mut former = mem::take(&mut self.files);
         let mut read = |text: &Arc<str>, parse: fn(&Self, &str) -> Option<File>| {
-            let known = former.remove(text).or_else(|| self.files.get(text).cloned());
-            let file = known.or_else(|| parse(self, text)).unwrap_or_default();
-            self.files.insert(Arc::clone(text), file.clone());
+            let text = Text::from(Arc::clone(text));
+            let known = former.remove(&text).or_else(|| self.files.get(&text).cloned());
+            let file = known.or_else(|| parse(self, &text)).unwrap_or_default();
+            self.files.insert(text, file.clone());
             file
         };
 
@@ -89,7 +91,7 @@ impl Catalog {
 
             let servers = file.logins.iter().map(|(server, _)| *server);
             needs.servers.entry(source.clone()).or_default().extend(servers);
-            needs.texts.extend(file.logins);
+            needs.databases.extend(file.logins);
         };
 
         let mut read_by_tasks = BTreeSet::new();
@@ -135,19 +137,21 @@ impl Catalog {
         file
     }
 
-    /// The id and the login text of `db`. Session settings are left out, so that tasks which differ
-    /// only in them share a probe. An encrypted password stays encrypted in the text. The id is
+    /// The id and the login of `db`. Session settings are left out, so that tasks which differ only
+    /// in them share a probe. An encrypted password stays encrypted in the login. The id is
     /// computed from the plain one, because each encryption of a password gives another result.
-    fn login(&self, db: DbConfig) -> Option<(Server, Arc<str>)> {
+    fn login(&self, db: DbConfig) -> Option<(Server, Arc<DbConfig>)> {
         // `accept_invoker_functions` is reset for the same reason as `session`: it only controls a
         // check after the login, which a probe does not run.
         let mut db = DbConfig { session: BTreeMap::new(), accept_invoker_functions: false, ..db };
-        let text = serde_json::to_string(&db).ok()?;
+        let login = Arc::new(db.clone());
 
         db.password.0 = secret::decrypt_or_plain(self.key.as_ref(), &db.password.0);
-        let id = self.hasher.hash_one(serde_json::to_string(&db).ok()?);
+        // JSON would spell out every byte of a bundle as a number.
+        let ca = db.tls.as_mut().and_then(|tls| tls.ca_pem.take());
+        let id = self.hasher.hash_one((serde_json::to_string(&db).ok()?, ca.as_deref()));
 
-        Some((Server(id), text.into()))
+        Some((Server(id), login))
     }
 }
 

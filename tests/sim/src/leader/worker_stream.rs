@@ -155,7 +155,7 @@ async fn converse(
                     return End::Expired;
                 }
 
-                let next = assignments::for_session(&state, stream.session);
+                let next = assignments::for_session(&state, stream.session).to_message();
                 leadership.sessions.mark_notified(&state, stream.session, next.revision);
 
                 if sent.as_ref().is_none_or(|sent| *sent != next) {

@@ -170,7 +170,7 @@ async fn open_differences(
 ) -> Result<Vec<(SubtaskId, StoredDifference)>> {
     let open = Selection { states: Some(&DifferenceState::OPEN), ..Selection::default() };
     let mut all = Vec::new();
-    for config in subtask.peers.iter().chain([&subtask.config]) {
+    for config in subtask.peers.iter().map(|peer| &**peer).chain([&subtask.config]) {
         store.switch_to(&config.id);
         all.extend(
             store

@@ -55,7 +55,8 @@ pub(super) struct Shard {
 impl<'a> Routes<'a> {
     pub(super) fn new(subtask: &'a Subtask) -> Result<Self> {
         let mut routes = Self { subtask, rules: Vec::new(), filters: Vec::new() };
-        for config in [&subtask.config].into_iter().chain(&subtask.peers) {
+        for config in [&subtask.config].into_iter().chain(subtask.peers.iter().map(|peer| &**peer))
+        {
             routes.rules.push(config.rules()?);
             routes.filters.push(Box::new(config.table_filter()?));
         }
