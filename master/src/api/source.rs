@@ -217,7 +217,7 @@ async fn placed(
     worker: Option<WorkerName>,
 ) -> Vec<CommonWorkerResponse> {
     admission::release_slot();
-    wait::until_placed(leading, created).await;
+    wait::until_placed(leading, created, wait::PLACEMENT_TIMEOUT).await;
 
     if let Some(worker) = worker {
         for source in created {

@@ -1,4 +1,7 @@
-//! Waits until workers have done what was asked, for ten seconds at most.
+//! Waits until workers have done what was asked, normally for ten seconds at most.
+//!
+//! The command is committed by then, and takes effect however long the worker needs. So a slow
+//! start is no failure. Only a worker that does not answer is one, with the original DM's error.
 //!
 //! `revision` is the Raft index of the request: a worker's report answers it once its
 //! `desired_revision` has reached that index.
@@ -8,19 +11,24 @@ use std::{
     time::Duration,
 };
 
-use dm_model::{Revision, SourceId, Stage, SubtaskId};
-use dm_state::{State, record::Subtask};
+use dm_model::{Revision, SessionId, SourceId, Stage, SubtaskId};
+use dm_state::{State, record::Subtask, scheduler::Millis};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{ApiError, SourceOutcome};
 use crate::{
-    context::admission,
+    context::{SESSION_TTL, admission},
     error::Error,
-    leader_state::{LeaderState, statuses::Reported},
+    leader_state::{LeaderState, now, sessions::Liveness, statuses::Reported},
 };
 
 /// As long as the original DM waits, which polls ten times, a second apart.
 pub(super) const LIMIT: Duration = Duration::from_secs(10);
+/// How long a start waits for a worker that sends heartbeats, but has not begun it yet. The worker
+/// may first have to finish a pause, or to read the files of a large merge.
+const BUSY_LIMIT: Duration = Duration::from_secs(60);
+/// How often that wait checks whether the worker has become silent.
+const SILENCE_POLL: Duration = Duration::from_millis(100);
 /// How long a request waits for a source to be placed on a worker.
 pub(super) const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -44,6 +52,8 @@ pub(super) enum WaitOutcome {
     /// Something may still be written for it: by an owner that was replaced without an answer, or
     /// because the target has not answered its last transaction. Only a fence prevents that.
     Revoked,
+    /// The worker has begun the start. It waits for a start slot, or takes the target over.
+    Starting,
     NotYet,
 }
 
@@ -64,17 +74,9 @@ pub(super) async fn until(
         version.borrow_and_update();
         applied.borrow_and_update();
 
-        let state = leading.cluster.local();
-        let outcomes: BTreeMap<_, _> = ids
-            .iter()
-            .map(|id| {
-                let latest = leading.statuses.latest(id);
-                (id.clone(), evaluate(state.subtask(id), latest.as_ref(), revision, goal))
-            })
-            .collect();
-        if outcomes.values().all(|outcome| *outcome != WaitOutcome::NotYet)
-            || leading.cancel.is_cancelled()
-        {
+        let outcomes = outcomes(leading, ids, revision, goal);
+        let is_open = |it: &WaitOutcome| matches!(it, WaitOutcome::Starting | WaitOutcome::NotYet);
+        if !outcomes.values().any(is_open) || leading.cancel.is_cancelled() {
             return outcomes;
         }
 
@@ -91,21 +93,54 @@ pub(super) async fn until(
     }
 }
 
-/// Waits until the subtasks run, and returns the entry of the response for each.
-///
-/// # Errors
-/// The leadership has ended first. The workers then report to the next leader, so their silence
-/// means nothing.
+/// Waits until the subtasks run, and returns the entry of the response for each. One that is still
+/// starting after [`LIMIT`] counts as started, with a note.
 pub(super) async fn until_running(
     leading: &LeaderState,
     ids: &[SubtaskId],
     revision: Revision,
-) -> Result<Vec<SourceOutcome>, Error> {
-    let outcomes = until(leading, ids, revision, Goal::Running).await;
-    if leading.cancel.is_cancelled() && !behind(&outcomes).is_empty() {
-        return Err(Error::LeadershipLost);
+) -> Vec<SourceOutcome> {
+    let deadline = Instant::now() + BUSY_LIMIT;
+    let mut latest = until(leading, ids, revision, Goal::Running).await;
+
+    let is_busy = |(id, outcome): (&SubtaskId, &WaitOutcome)| {
+        *outcome == WaitOutcome::NotYet && is_worker_heard(leading, &id.source)
+    };
+    while latest.iter().any(is_busy) && Instant::now() < deadline && !leading.cancel.is_cancelled()
+    {
+        sleep(SILENCE_POLL).await;
+        latest = outcomes(leading, ids, revision, Goal::Running);
     }
-    Ok(elements(&leading.cluster.local(), outcomes))
+
+    let state = leading.cluster.local();
+    let entry = |(id, outcome): (SubtaskId, WaitOutcome)| {
+        let status = format!("`dmctl query-status {}` shows its stage", id.task);
+        let result = match outcome {
+            // The workers report to the next leader, so their silence means nothing.
+            WaitOutcome::Starting | WaitOutcome::NotYet if leading.cancel.is_cancelled() => {
+                Ok(format!("the leader has changed while the subtask was starting; {status}"))
+            }
+            WaitOutcome::Starting if is_worker_heard(leading, &id.source) => {
+                Ok(format!("the subtask is still starting; {status}"))
+            }
+            outcome => result_of(&id, outcome),
+        };
+        element(&state, &id, result)
+    };
+
+    latest.into_iter().map(entry).collect()
+}
+
+/// Whether `source` has a worker that still sends heartbeats.
+pub(super) fn is_worker_heard(leading: &LeaderState, source: &SourceId) -> bool {
+    let limit = Millis(SESSION_TTL.as_secs() * 1_000);
+    let is_alive = |it: SessionId| leading.sessions.liveness(it, now(), limit) != Liveness::Dead;
+    leading
+        .cluster
+        .local()
+        .worker_of(source)
+        .and_then(|worker| worker.session)
+        .is_some_and(is_alive)
 }
 
 /// Waits until this leader has a report of each subtask that has an owner, for
@@ -121,10 +156,10 @@ pub(super) async fn until_reported(leading: &LeaderState, state: &State, ids: &[
     let _late = timeout_at(Instant::now() + PLACEMENT_TIMEOUT, reported).await;
 }
 
-/// Waits until each source has a worker, for [`PLACEMENT_TIMEOUT`] at most. Returns at once if no
-/// worker is online.
-pub(super) async fn until_placed(leading: &LeaderState, sources: &[SourceId]) {
-    let until = Instant::now() + PLACEMENT_TIMEOUT;
+/// Waits until each source has a worker, for `limit` at most. Returns at once if no worker is
+/// online.
+pub(super) async fn until_placed(leading: &LeaderState, sources: &[SourceId], limit: Duration) {
+    let until = Instant::now() + limit;
     loop {
         let state = leading.cluster.local();
         let is_placed = sources.iter().all(|id| state.worker_of(id).is_some());
@@ -133,6 +168,21 @@ pub(super) async fn until_placed(leading: &LeaderState, sources: &[SourceId]) {
         }
         sleep(Duration::from_millis(20)).await;
     }
+}
+
+fn outcomes(
+    leading: &LeaderState,
+    ids: &[SubtaskId],
+    revision: Revision,
+    goal: Goal,
+) -> BTreeMap<SubtaskId, WaitOutcome> {
+    let state = leading.cluster.local();
+    let outcome = |id: &SubtaskId| {
+        let given = |latest: Option<&Reported>| evaluate(state.subtask(id), latest, revision, goal);
+        leading.statuses.inspect(id, |latest| given(Some(latest))).unwrap_or_else(|| given(None))
+    };
+
+    ids.iter().map(|id| (id.clone(), outcome(id))).collect()
 }
 
 fn evaluate(
@@ -188,6 +238,9 @@ fn evaluate(
         {
             WaitOutcome::Failed(report.errors.join("; "))
         }
+        (Goal::Running | Goal::StartTimeFound, Some(Stage::New | Stage::Resuming)) => {
+            WaitOutcome::Starting
+        }
         _ => WaitOutcome::NotYet,
     }
 }
@@ -197,20 +250,18 @@ pub(super) fn elements(
     state: &State,
     outcomes: BTreeMap<SubtaskId, WaitOutcome>,
 ) -> Vec<SourceOutcome> {
-    outcomes
-        .into_iter()
-        .map(|(id, outcome)| {
-            let result = match outcome {
-                WaitOutcome::Reached => Ok(String::new()),
-                WaitOutcome::Failed(errors) => Err(Error::SubtaskFailed { errors }),
-                WaitOutcome::NotYet | WaitOutcome::Revoked => Err(Error::WorkerTimeout {
-                    source_id: id.source.clone(),
-                    seconds: LIMIT.as_secs(),
-                }),
-            };
-            element(state, &id, result.map_err(ApiError::from))
-        })
-        .collect()
+    outcomes.into_iter().map(|(id, outcome)| element(state, &id, result_of(&id, outcome))).collect()
+}
+
+fn result_of(id: &SubtaskId, outcome: WaitOutcome) -> Result<String, ApiError> {
+    match outcome {
+        WaitOutcome::Reached => Ok(String::new()),
+        WaitOutcome::Failed(errors) => Err(Error::SubtaskFailed { errors }.into()),
+        WaitOutcome::Starting | WaitOutcome::NotYet | WaitOutcome::Revoked => {
+            let source_id = id.source.clone();
+            Err(Error::WorkerTimeout { source_id, seconds: LIMIT.as_secs() }.into())
+        }
+    }
 }
 
 pub(super) fn element(
@@ -225,8 +276,7 @@ pub(super) fn element(
 
 /// Subtasks that have not reached the goal, or whose last owner has not confirmed it.
 pub(super) fn behind(outcomes: &BTreeMap<SubtaskId, WaitOutcome>) -> BTreeSet<SubtaskId> {
-    let is_behind =
-        |outcome: &WaitOutcome| matches!(outcome, WaitOutcome::NotYet | WaitOutcome::Revoked);
+    let is_behind = |it: &WaitOutcome| !matches!(it, WaitOutcome::Reached | WaitOutcome::Failed(_));
     outcomes.iter().filter(|(_, outcome)| is_behind(outcome)).map(|(id, _)| id.clone()).collect()
 }
 
@@ -291,6 +341,23 @@ mod tests {
         ] {
             let outcome = evaluate(Some(&subtask(owner, unfenced)), latest, ASKED, goal);
             assert_eq!(outcome, expected, "{owner:?} {unfenced:?} {goal:?}");
+        }
+    }
+
+    /// Only a report of the command's revision shows that the worker has got the command.
+    #[test]
+    fn a_worker_that_is_still_starting_has_answered() {
+        let later = Revision(ASKED.0 + 1);
+        for (stage, revision, goal, expected) in [
+            (Stage::New, ASKED, Goal::Running, WaitOutcome::Starting),
+            (Stage::Resuming, ASKED, Goal::Running, WaitOutcome::Starting),
+            (Stage::Resuming, later, Goal::Running, WaitOutcome::NotYet),
+            (Stage::Pausing, ASKED, Goal::Running, WaitOutcome::NotYet),
+            (Stage::New, ASKED, Goal::Paused, WaitOutcome::NotYet),
+        ] {
+            let owned = subtask(Some(10), None);
+            let outcome = evaluate(Some(&owned), Some(&reported(stage)), revision, goal);
+            assert_eq!(outcome, expected, "{stage:?} {revision:?} {goal:?}");
         }
     }
 

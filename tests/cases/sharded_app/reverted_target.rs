@@ -68,11 +68,11 @@ async fn the_lock_waits_for_a_paused_source() -> Result<()> {
     merge.ok("pause-task app -s s0").await?;
     merge.revert(&snapshot).await?;
 
-    merge.proceed("resume-task app -s s1").await?;
+    merge.ok("resume-task app -s s1").await?;
     merge.shows("shard-ddl-lock app", "until source `s0` has reported", 2).await?;
     merge.shows("query-status app -s s1", r#""synced":false"#, 1).await?;
 
-    merge.proceed("resume-task app -s s0").await?;
+    merge.ok("resume-task app -s s0").await?;
     merge.converged().await
 }
 
@@ -99,7 +99,7 @@ async fn in_every_stage(target: Version, mode: &str) -> Result<()> {
     for (halt, proceed) in [("pause-task app", "resume-task app"), ("stop-task app", &start)] {
         merge.ok(halt).await?;
         merge.revert(&snapshot).await?;
-        merge.proceed(proceed).await?;
+        merge.ok(proceed).await?;
         merge.converged().await.context(halt)?;
     }
 
@@ -115,7 +115,7 @@ async fn a_dump_is_loaded_under_a_stopped_task() -> Result<()> {
 
     merge.ok("stop-task app").await?;
     mysqldump::restore(merge.app.target(), &dump, &[]).await?;
-    merge.proceed(&format!("start-task {}", merge.task_file)).await?;
+    merge.ok(&format!("start-task {}", merge.task_file)).await?;
     merge.converged().await
 }
 
@@ -134,7 +134,7 @@ async fn a_binlog_command_is_accepted_again() -> Result<()> {
 
     merge.app.on(0, "CREATE TABLE unwanted (id INT PRIMARY KEY)").await?;
     merge.ok(&skip).await?;
-    merge.proceed("resume-task app").await?;
+    merge.ok("resume-task app").await?;
     merge.alter_all().await?;
     merge.shows(&skip, "code=60833:", 1).await?;
 
@@ -142,7 +142,7 @@ async fn a_binlog_command_is_accepted_again() -> Result<()> {
     merge.revert(&snapshot).await?;
     merge.ok(&skip).await?;
 
-    merge.proceed("resume-task app").await?;
+    merge.ok("resume-task app").await?;
     merge.converged().await?;
     let sql = "SELECT COUNT(*) FROM information_schema.tables WHERE table_name = 'unwanted'";
     merge.app.target_has(sql, "0").await
@@ -173,7 +173,7 @@ impl Merge {
         std::fs::write(&file, task)?;
 
         let merge = Self { cluster, app, task_file: file };
-        merge.proceed(&format!("start-task {}", merge.task_file)).await?;
+        merge.ok(&format!("start-task {}", merge.task_file)).await?;
         merge.shows("query-status app", r#""synced":true"#, 2).await?;
         Ok(merge)
     }
@@ -202,14 +202,6 @@ impl Merge {
     async fn ok(&self, line: &str) -> Result<()> {
         let words: Vec<&str> = line.split(' ').collect();
         self.cluster.dmctl().ok(&words).await.map(drop)
-    }
-
-    /// Starts or resumes subtasks. On a busy machine, dmctl stops waiting for them (38033).
-    async fn proceed(&self, line: &str) -> Result<()> {
-        match self.ok(line).await {
-            Err(error) if error.to_string().contains("code=38033:") => Ok(()),
-            outcome => outcome,
-        }
     }
 
     /// Repeats the command until its answer has `part` at least `n_times`.

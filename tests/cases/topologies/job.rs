@@ -176,9 +176,7 @@ impl<'a> Job<'a> {
         println!("{output}");
         fs::remove_file(log)?;
 
-        // A worker that needs more than 10 s still executes the command.
-        let is_accepted = code == Some(0) || output.contains("(error 38033)");
-        ensure!(is_accepted, "dmctl {line} has failed\n{}", self.cluster.log_tails());
+        ensure!(code == Some(0), "dmctl {line} has failed\n{}", self.cluster.log_tails());
         Ok(())
     }
 

@@ -125,9 +125,7 @@ impl Site {
     /// Runs a command that must be accepted. Its arguments are separated by spaces.
     pub(crate) async fn ok(&self, command: &str) -> Result<Value> {
         let answer = self.dmctl().json(&command.split(' ').collect::<Vec<_>>()).await?;
-        // Error 38033 only means that a slow worker has not finished the command yet.
-        let is_accepted =
-            |part: &Value| part["result"] == true || part["msg"].to_string().contains("code=38033");
+        let is_accepted = |part: &Value| part["result"] == true;
         let mut sources = answer["sources"].as_array().into_iter().flatten();
         ensure!(answer["result"] == true && sources.all(is_accepted), "{command}: {answer:#}");
 

@@ -197,8 +197,14 @@ async fn set(leading: &LeaderState, command: SetRelay) -> Result<String, ApiErro
         }
     };
 
-    let reported = timeout(wait::LIMIT, reported).await;
-    reported.map_err(|_| Error::WorkerTimeout { source_id, seconds: wait::LIMIT.as_secs() })?
+    match timeout(wait::LIMIT, reported).await {
+        Ok(outcome) => outcome,
+        Err(_) if wait::is_worker_heard(leading, &source_id) => Ok(format!(
+            "the worker is still applying the change; `dmctl query-status -s {source_id}` shows \
+             the relay log"
+        )),
+        Err(_) => Err(Error::WorkerTimeout { source_id, seconds: wait::LIMIT.as_secs() }.into()),
+    }
 }
 
 /// The command that keeps the source file and lets the relay run. Callers override what they

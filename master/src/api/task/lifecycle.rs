@@ -184,7 +184,7 @@ pub(super) async fn resume(
     }
 
     let revision = set_stage(leading, &started, DesiredStage::Running).await?;
-    done.sources.extend(wait::until_running(leading, &started, revision).await?);
+    done.sources.extend(wait::until_running(leading, &started, revision).await);
 
     Ok(done)
 }

@@ -136,8 +136,9 @@ pub(super) async fn start_locked(
     let task = parsed.task.name.clone();
     let (sources, unknown) = wanted_sources(&parsed.task, &request.sources);
 
-    // A source has no worker for a moment after its worker has left.
-    wait::until_placed(leading, &sources.iter().cloned().collect::<Vec<_>>()).await;
+    // A source has no worker for a moment after its creation, and after its worker has left. A busy
+    // leader needs longer to place it.
+    wait::until_placed(leading, &sources.iter().cloned().collect::<Vec<_>>(), wait::LIMIT).await;
     let state = leading.read().await?;
     let unknown: Vec<_> = unknown.into_iter().map(not_in_file).collect();
     if sources.is_empty() {
@@ -155,7 +156,7 @@ pub(super) async fn start_locked(
             })
             .map(|subtask| subtask.id.clone())
             .collect();
-        let mut elements = wait::until_running(leading, &created, Revision::default()).await?;
+        let mut elements = wait::until_running(leading, &created, Revision::default()).await;
         elements.extend(unknown);
         return Ok(StartedTask { subtasks: PerSource::new(elements), check_result: String::new() });
     }
@@ -303,7 +304,7 @@ pub(super) async fn start_locked(
         wait::until(leading, &new, done.revision, Goal::StartTimeFound).await;
     }
 
-    let mut elements = wait::until_running(leading, &new, done.revision).await?;
+    let mut elements = wait::until_running(leading, &new, done.revision).await;
     let state = leading.cluster.local();
     for source in sources.iter().filter(|source| !new.iter().any(|id| id.source == **source)) {
         let id = SubtaskId::new(task.clone(), source.clone());
