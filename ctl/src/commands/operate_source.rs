@@ -1,12 +1,13 @@
 //! `operate-source create|update|stop|show`, and the sample of a source file.
 
+pub(super) mod batches;
 pub(super) mod relay;
 
 use anyhow::{Result, bail};
 use dm_proto::pb::{OperateSourceRequest, OperateSourceResponse, SourceOp};
 
-use super::{CommandOutput, ask_idempotent};
-use crate::{app::Globals, args::OperateSource, client::retry, files, view::outcome};
+use super::CommandOutput;
+use crate::{app::Globals, args::OperateSource, files, view::outcome};
 
 pub(super) async fn run(globals: &Globals, args: OperateSource) -> Result<CommandOutput> {
     if args.print_sample_config {
@@ -16,11 +17,8 @@ pub(super) async fn run(globals: &Globals, args: OperateSource) -> Result<Comman
         bail!("operate-source needs an operation: create, update, stop or show");
     };
 
-    let mut request = OperateSourceRequest {
-        worker_name: args.worker,
-        request_id: retry::request_id(),
-        ..OperateSourceRequest::default()
-    };
+    let mut request =
+        OperateSourceRequest { worker_name: args.worker, ..OperateSourceRequest::default() };
 
     match operation.as_str() {
         "create" => {
@@ -71,10 +69,7 @@ pub(super) async fn run(globals: &Globals, args: OperateSource) -> Result<Comman
         other => bail!("invalid operate '{other}' on worker"),
     }
 
-    let response = ask_idempotent(globals, request, async |master, request| {
-        master.operate_source(request).await
-    })
-    .await?;
+    let response = batches::send(globals, request).await?;
     let json = CommandOutput::json(&response, "pb.OperateSourceResponse", response.result)?;
 
     Ok(json.or_view(globals, || view(&operation, &response)))

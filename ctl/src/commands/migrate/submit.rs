@@ -22,7 +22,7 @@ use super::{
 use crate::{
     app::Globals,
     client::retry,
-    commands::{ask_idempotent, task::check_task::follow_precheck},
+    commands::{ask_idempotent, operate_source::batches, task::check_task::follow_precheck},
     files::inline_tls,
     view,
 };
@@ -211,13 +211,8 @@ pub(super) async fn operate_sources(
     op: SourceOp,
     sources: OperateSourceRequest,
 ) -> Result<()> {
-    let request =
-        OperateSourceRequest { op: op.into(), request_id: retry::request_id(), ..sources };
-    let response = ask_idempotent(globals, request, async |master, request| {
-        master.operate_source(request).await
-    })
-    .await?;
-
+    let response =
+        batches::send(globals, OperateSourceRequest { op: op.into(), ..sources }).await?;
     accepted(response.result, &response.msg)
 }
 
