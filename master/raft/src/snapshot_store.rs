@@ -33,8 +33,10 @@ use crate::{
 const MAGIC: &[u8; 8] = b"DMSNAP01";
 const HASH_BYTES: usize = 32;
 const ZSTD_LEVEL: i32 = 3;
-/// The largest state after decompression; a file with more cannot be one of ours.
-const MAX_STATE_BYTES: usize = 1 << 30;
+/// The largest state after decompression; a file with more cannot be one of ours. Each subtask
+/// repeats its task's file and each source its certificates, so a merge of 1,000 sources with
+/// Amazon's bundle has about 500 MB.
+const MAX_STATE_BYTES: u64 = 16 << 30;
 
 /// The newest snapshot of a node.
 pub(crate) struct SnapshotStore {
@@ -163,7 +165,7 @@ pub fn decode(bytes: &[u8]) -> Result<(SnapshotMeta, State), Corrupt> {
 fn decompress(compressed: &[u8]) -> io::Result<Vec<u8>> {
     let decoder = zstd::stream::Decoder::new(compressed)?;
     let mut state = Vec::new();
-    decoder.take(MAX_STATE_BYTES as u64).read_to_end(&mut state)?;
+    decoder.take(MAX_STATE_BYTES).read_to_end(&mut state)?;
     Ok(state)
 }
 
@@ -186,6 +188,12 @@ pub(crate) fn check(bytes: &[u8]) -> Result<(SnapshotMeta, &[u8]), Corrupt> {
 
 #[cfg(test)]
 mod tests {
+    use dm_model::{ClusterId, Revision, SourceId, TaskName, UnixMillis};
+    use dm_state::{
+        Command, EntryMetadata, apply,
+        command::{Bootstrap, CreateTask, Expect, NewSubtask, PutSource},
+        record::{ConfigText, DesiredStage},
+    };
     use openraft::vote::RaftLeaderId as _;
 
     use super::*;
@@ -195,7 +203,7 @@ mod tests {
         let last = LogId::new(LeaderId::new(2, 1), index);
         let meta = SnapshotMeta { last_log_id: Some(last), last_membership: Default::default() };
         let mut state = State::default();
-        state.advance(dm_model::Revision(index));
+        state.advance(Revision(index));
         let bytes = encode(&meta, &state).unwrap();
         (meta, bytes)
     }
@@ -216,6 +224,47 @@ mod tests {
         assert_eq!(meta.last_log_id.unwrap().index, 9);
         assert_eq!(decode(&bytes).unwrap().1.applied().0, 9);
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn the_subtasks_of_a_merge_share_their_file_after_a_snapshot() {
+        let (meta, _) = snapshot(5);
+        let sources = ["a", "b"].map(|id| SourceId::parse(id).unwrap());
+        let put = |source: &SourceId| {
+            let source = source.clone();
+            let config = ConfigText::default();
+            Command::PutSource(PutSource {
+                source,
+                config,
+                expect: Expect::Absent,
+                keeps_rules: false,
+            })
+        };
+        let bootstrap =
+            Bootstrap { cluster_id: ClusterId("c".into()), initial_members: Vec::new() };
+        let create = CreateTask {
+            task: TaskName::parse("t").unwrap(),
+            config: ConfigText::new("name: t"),
+            subtasks: sources.iter().cloned().map(NewSubtask::new).collect(),
+            desired_stage: DesiredStage::Running,
+            sharding: None,
+        };
+
+        let mut state = State::default();
+        let commands = [
+            Command::Bootstrap(bootstrap),
+            put(&sources[0]),
+            put(&sources[1]),
+            Command::CreateTask(create),
+        ];
+        for (index, command) in (1..).zip(commands) {
+            apply(&mut state, EntryMetadata::new(Revision(index), UnixMillis(0)), command);
+        }
+
+        let (_, read) = decode(&encode(&meta, &state).unwrap()).unwrap();
+        let files: Vec<_> = read.subtasks().map(|it| it.config.as_str().as_ptr()).collect();
+        assert_eq!(files, [files[0]; 2]);
+        assert_eq!(read, state);
     }
 
     #[test]

@@ -129,8 +129,10 @@ impl State {
 
     /// Creates a state from its plain form. Fails with the first broken invariant: a snapshot that
     /// is not a valid state must not be installed.
-    pub fn from_parts(parts: Parts) -> Result<Self, Broken> {
+    pub fn from_parts(mut parts: Parts) -> Result<Self, Broken> {
         let lengths = parts.lengths();
+        parts.share_task_files();
+
         let state = Self {
             applied: parts.applied,
             cluster: Arc::new(parts.cluster),
@@ -200,6 +202,21 @@ impl State {
 }
 
 impl Parts {
+    /// A snapshot repeats a task's file for each of its subtasks, of which a merge has a thousand.
+    /// In memory they share it, as before the snapshot.
+    fn share_task_files(&mut self) {
+        let of_tasks = self.tasks.iter_mut().map(|task| &mut task.config.0);
+        let of_subtasks = self.subtasks.iter_mut().map(|subtask| &mut subtask.config.0);
+
+        let mut distinct: BTreeSet<Arc<str>> = BTreeSet::new();
+        for file in of_tasks.chain(of_subtasks) {
+            match distinct.get(&**file) {
+                Some(known) => *file = Arc::clone(known),
+                None => drop(distinct.insert(Arc::clone(file))),
+            }
+        }
+    }
+
     fn lengths(&self) -> [usize; 11] {
         [
             self.masters.len(),
