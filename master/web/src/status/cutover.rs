@@ -38,6 +38,13 @@ impl Cutover<'_> {
         match self.state() {
             _ if status.needs_decision => (Tone::Bad, "Needs a decision"),
             CutoverState::Superseded(_) => (Tone::Neutral, "Rolled back"),
+            CutoverState::Undone(_) => match status.cause() {
+                Some(UndoCause::Rehearsed) => (Tone::Good, "Rehearsed"),
+                Some(UndoCause::Cancelled) => (Tone::Neutral, "Aborted"),
+                Some(UndoCause::NotReady) => (Tone::Warn, "Refused"),
+                Some(_) | None => (Tone::Bad, "Undone"),
+            },
+            // These belong to the cutover that is in force, and not to an attempt that has ended.
             _ if status.target_unreachable => (Tone::Bad, "Target unreachable"),
             _ if self.has_late_writes() => (Tone::Bad, "Late writes"),
             _ if status.is_reverse_broken() => (Tone::Bad, "Reverse task broken"),
@@ -50,12 +57,6 @@ impl Cutover<'_> {
             CutoverState::Done(Rollback) => (Tone::Good, "Rolled back"),
             CutoverState::Undoing(_) | CutoverState::Discarding(_) => (Tone::Busy, "Undoing"),
             CutoverState::Discarded(_) => (Tone::Warn, "Rolled back"),
-            CutoverState::Undone(_) => match status.cause() {
-                Some(UndoCause::Rehearsed) => (Tone::Good, "Rehearsed"),
-                Some(UndoCause::Cancelled) => (Tone::Neutral, "Aborted"),
-                Some(UndoCause::NotReady) => (Tone::Warn, "Refused"),
-                Some(_) | None => (Tone::Bad, "Undone"),
-            },
         }
     }
 

@@ -335,6 +335,7 @@ fn a_rollback_that_is_refused_or_running_hides_nothing_of_the_cutover() {
     {
         let attempt = pb::CutoverStatus {
             id: 8,
+            reverse_trouble: (stage == CutoverStage::Undone).then(Default::default),
             rollback: "reverse".into(),
             cause: if stage == CutoverStage::Undone { "not-ready" } else { "" }.into(),
             ..cutover(stage, &[])
