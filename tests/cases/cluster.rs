@@ -15,6 +15,7 @@ mod exposure;
 pub(crate) mod fixture;
 mod from_dm;
 mod gauges;
+mod large_packets;
 mod links;
 mod load;
 mod long_ddl;

@@ -3,6 +3,7 @@
 
 pub(crate) mod greeting;
 pub(crate) mod handshake;
+pub(crate) mod large_packets;
 pub(crate) mod packets;
 pub(crate) mod proxy;
 mod server_key;

@@ -9,6 +9,7 @@
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <linux/filter.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
 #include <pthread.h>
@@ -20,9 +21,10 @@
 #include <sys/stat.h>
 #include <sys/statvfs.h>
 #include <sys/syscall.h>
+#include <sys/uio.h>
 #include <unistd.h>
 
-enum { POLL_US = 20000 };
+enum { POLL_US = 20000, MTU = 1400 };
 
 typedef struct { char text[32]; } Setting;
 
@@ -112,6 +114,23 @@ static void set_silent(int fd, const struct sockaddr_in *peer, int is_silent) {
     }
 }
 
+// The kernel drops the arriving packets that exceed the MTU, and each retransmission of them.
+static void set_receive_limit(int fd, int is_limited) {
+    struct sock_filter steps[] = {
+        BPF_STMT(BPF_LD | BPF_W | BPF_LEN, 0),
+        BPF_JUMP(BPF_JMP | BPF_JGT | BPF_K, MTU, 0, 1),
+        BPF_STMT(BPF_RET | BPF_K, 0),
+        BPF_STMT(BPF_RET | BPF_K, ~0u),
+    };
+    struct sock_fprog filter = {.len = sizeof steps / sizeof *steps, .filter = steps};
+
+    int option = is_limited ? SO_ATTACH_FILTER : SO_DETACH_FILTER;
+    if (setsockopt(fd, SOL_SOCKET, option, &filter, sizeof filter) && is_limited) {
+        perror("cannot attach a filter to a connection");
+        abort();
+    }
+}
+
 int connect(int fd, __CONST_SOCKADDR_ARG address, socklen_t size) {
     const struct sockaddr_in *peer = address.__sockaddr_in__;
     if (peer->sin_family == AF_INET) {
@@ -119,6 +138,7 @@ int connect(int fd, __CONST_SOCKADDR_ARG address, socklen_t size) {
         note_route_hit(route);
         if (is(route, "refused") || is(route, "refused-new")) return fail(ECONNREFUSED);
         if (is(route, "silent")) set_silent(fd, peer, 1);
+        if (is(route, "large-received")) set_receive_limit(fd, 1);
     }
     return syscall(SYS_connect, fd, peer, size);
 }
@@ -127,6 +147,28 @@ int connect(int fd, __CONST_SOCKADDR_ARG address, socklen_t size) {
 static int find_peer(int fd, struct sockaddr_in *peer) {
     socklen_t size = sizeof *peer;
     return getsockopt(fd, SOL_SOCKET, SO_PEERNAME, peer, &size) == 0 && peer->sin_family == AF_INET;
+}
+
+// Sent packets pass no filter. But nothing overtakes a lost segment, so from the first large one on
+// the connection is as good as silent.
+static void limit_sent(int fd, size_t size) {
+    struct sockaddr_in peer;
+    if (size > MTU && find_peer(fd, &peer) && is(route_to(&peer), "large-sent")) {
+        set_silent(fd, &peer, 1);
+    }
+}
+
+ssize_t send(int fd, const void *data, size_t size, int flags) {
+    limit_sent(fd, size);
+    return sendto(fd, data, size, flags, NULL, 0);
+}
+
+ssize_t writev(int fd, const struct iovec *parts, int n_parts) {
+    size_t size = 0;
+    for (int i = 0; i < n_parts; i++) size += parts[i].iov_len;
+
+    limit_sent(fd, size);
+    return syscall(SYS_writev, fd, parts, n_parts);
 }
 
 static void apply_route(int fd) {
@@ -139,6 +181,7 @@ static void apply_route(int fd) {
         Setting route = route_to(&peer);
         note_route_hit(route);
         set_silent(own, &peer, is(route, "silent"));
+        set_receive_limit(own, is(route, "large-received"));
 
         // Connecting to no address resets both ends.
         struct sockaddr nowhere = {.sa_family = AF_UNSPEC};

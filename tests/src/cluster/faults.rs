@@ -43,6 +43,10 @@ pub enum Route {
     RefusedNew,
     /// Packets vanish in both directions. The server does not learn that a connection was closed.
     Silent,
+    /// Packets from the server vanish if they exceed 1,400 bytes, as behind a wrong MTU.
+    LosesLargeReceived,
+    /// The same for packets to the server.
+    LosesLargeSent,
 }
 
 /// Controls the processes that were started with [`Faults::env`].
@@ -120,6 +124,8 @@ impl Faults {
             Route::Refused => "refused",
             Route::RefusedNew => "refused-new",
             Route::Silent => "silent",
+            Route::LosesLargeReceived => "large-received",
+            Route::LosesLargeSent => "large-sent",
         };
 
         if self.is_route_hit(node) {

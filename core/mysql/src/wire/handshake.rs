@@ -105,9 +105,11 @@ pub(crate) fn log_in_on(
     // The box ends the compiler's proof that a caller's future is `Send`, whose depth is limited.
     Box::pin(async move {
         let server = stream.peer_addr().map_err(io_error)?;
+        let linger = SockRef::from(&stream).linger().map_err(io_error)?;
         match log_in_once(stream, config, silence, more).await {
             Err(error) if config.prefers_tls() && tls::protocol_error(&error).is_some() => {
                 let stream = TcpStream::connect(server).await.map_err(io_error)?;
+                SockRef::from(&stream).set_linger(linger).map_err(io_error)?;
                 let plain = DbConfig { disables_tls: true, ..config.clone() };
                 log_in_once(stream, &plain, silence, more).await
             }
