@@ -419,3 +419,41 @@ async fn a_full_mounted_disk() -> Result<()> {
 
     Ok(())
 }
+
+/// All masters lose their power during a write, so none of them could get its log from the others.
+#[tokio::test(flavor = "multi_thread")]
+async fn masters_start_with_a_torn_last_write() -> Result<()> {
+    let Environment { cluster, folder } = &mut start().await?;
+    let addr = format!("http://{}", cluster.master_addr("master1")?);
+    let request =
+        PutRequest { key: "key".to_owned(), value: "kept".to_owned(), ..PutRequest::default() };
+    MetaClient::connect(addr.clone()).await?.put(request).await?;
+
+    for name in cluster.master_names() {
+        cluster.process(&name)?.kill()?;
+    }
+
+    for name in cluster.master_names() {
+        let files = fs::read_dir(folder.path().join(format!("{name}.data/raft/db")))?;
+        let wals = files.flatten().map(|file| file.path());
+        let wal = wals.filter(|it| it.extension().is_some_and(|kind| kind == "log")).max();
+        let wal = wal.context("find the write-ahead log")?;
+
+        // The header of a record of 8,192 bytes, none of which has reached the disk.
+        let torn = [fs::read(&wal)?, vec![9, 9, 9, 9, 0, 0x20, 1], vec![0; 0x2000]];
+        fs::write(&wal, torn.concat())?;
+        cluster.start_master(&name)?;
+    }
+
+    cluster.wait_leader(SOON_ENDED).await?;
+    for name in cluster.master_names() {
+        cluster.wait_ready(&name).await?;
+        says(cluster.process(&name)?, &["removed a write that a crash has interrupted"])?;
+    }
+
+    let request = GetRequest { key: "key".to_owned() };
+    let answer = MetaClient::connect(addr).await?.get(request).await?.into_inner();
+    ensure!(answer.value.as_deref() == Some("kept"), "{answer:?}");
+
+    Ok(())
+}
