@@ -1,6 +1,7 @@
 //! Finds a master that answers. Any master accepts any request, so the first one that answers is
 //! used.
 
+pub(crate) mod failure;
 pub(crate) mod local_token;
 pub(crate) mod retry;
 
@@ -90,7 +91,8 @@ async fn dial(dialer: &Dialer, addr: &str) -> Result<Channel, String> {
         let path = PathAndQuery::from_static("/pb.Master/AreYouThere");
         let codec: ProstCodec<ListMemberRequest, ListMemberResponse> = ProstCodec::default();
         match grpc.unary(Request::new(ListMemberRequest::default()), path, codec).await {
-            // There is no such method, so `Unimplemented` is the expected answer.
+            // There is no such method, so `Unimplemented` is the expected answer. A master that was
+            // removed from the cluster gives another.
             Err(status) if status.code() != Code::Unimplemented => {
                 Err(format!("{addr}: {}", status.message()))
             }

@@ -18,7 +18,7 @@ mod table;
 mod task;
 mod validation;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 use dm_proto::pb::{
     QueryStatusListRequest, QueryStatusListResponse, RelayOp, RelayOpV2, TaskOp,
     master_client::MasterClient,
@@ -31,7 +31,7 @@ use crate::{
     app::{self, Globals},
     args::CtlCommand,
     client::{
-        self,
+        self, failure,
         retry::{Answer, Attempt, Retries},
     },
     json, out, precheck,
@@ -273,6 +273,7 @@ async fn repeat<Q: Clone, A>(
     let mut master = connect(globals).await?;
     let mut retries = Retries::new(globals.rpc_timeout);
     let mut rotated = globals.clone();
+    let mut may_have_effect = false;
 
     loop {
         let attempt = send(&mut master, request.clone()).await;
@@ -280,8 +281,12 @@ async fn repeat<Q: Clone, A>(
         let is_first_failure = !retries.has_failed();
 
         if !retries.once_more().await {
-            return rpc(attempt);
+            return match attempt {
+                Err(status) if may_have_effect => Err(failure::unanswered(&status)),
+                attempt => rpc(attempt),
+            };
         }
+        may_have_effect |= retries.unaccepted(&attempt).is_none();
 
         if is_first_failure {
             let reason = dm_proto::error_text::parse_or_plain(&error).message;
@@ -299,17 +304,5 @@ async fn repeat<Q: Clone, A>(
 
 /// The useful part of a gRPC status.
 fn rpc<T>(answer: std::result::Result<tonic::Response<T>, tonic::Status>) -> Result<T> {
-    match answer {
-        Ok(response) => Ok(response.into_inner()),
-        Err(status)
-            if matches!(
-                status.code(),
-                tonic::Code::Unauthenticated | tonic::Code::PermissionDenied
-            ) =>
-        {
-            bail!("{}", status.message())
-        }
-        Err(status) => Err(anyhow::anyhow!("{} (rpc: {:?})", status.message(), status.code()))
-            .context("request failed"),
-    }
+    answer.map(tonic::Response::into_inner).map_err(|status| failure::describe(&status))
 }

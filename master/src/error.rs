@@ -50,6 +50,8 @@ pub enum Error {
     Tls(#[from] dm_runtime::tls::TlsError),
     #[error("request was forwarded already and this dm-master is not the leader")]
     ForwardedTwice,
+    #[error("dm-master {name} accepts no requests, because it was removed from the cluster")]
+    NotAMember { name: MasterName },
     #[error("the request was not carried out, because this dm-master has too many requests")]
     Overloaded,
     #[error("leader at {addr} cannot be reached")]
@@ -349,6 +351,11 @@ impl Coded for Error {
                 38043,
                 Level::High,
                 "Please repeat the request; the leader has just changed.",
+            ),
+            Self::NotAMember { .. } => master(
+                60117,
+                Level::Medium,
+                "Use the address of a present master in `--master-addr`.",
             ),
             Self::Overloaded => master(
                 60327,

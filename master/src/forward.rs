@@ -2,11 +2,15 @@
 //!
 //! A request is forwarded only once. Otherwise two masters that take each other for the leader
 //! could forward it for ever.
+//!
+//! A master that was removed from the cluster refuses all requests until it exits, so that clients
+//! ask the next one.
 
 use std::{sync::Arc, time::Duration};
 
+use axum::{Router, body::Body, routing::post};
 use dm_model::UnixMillis;
-use dm_raft::node::{LeaderHint, Leadership};
+use dm_raft::node::{LeaderHint, Leadership, Standing};
 use dm_runtime::{channel::was_never_sent, token::Bearer};
 use tokio::time::{Instant, timeout_at};
 use tonic::{
@@ -88,12 +92,18 @@ pub fn was_forwarded(metadata: &MetadataMap) -> bool {
 }
 
 /// Decides where a request goes. Waits up to [`LEADER_WAIT`] for a leader.
+///
+/// # Errors
+/// This master was removed, or the request was forwarded to it and it does not lead.
 pub async fn route(context: &Context, was_forwarded: bool) -> Result<RequestRoute, Error> {
     let mut leadership = context.cluster.leadership();
     let mut leading = context.leading.subscribe();
+    let mut standing = context.cluster.node().standing();
     let until = Instant::now() + LEADER_WAIT;
 
     loop {
+        require_member(context)?;
+
         let now = leadership.borrow_and_update().clone();
         // The leader's state counts only if it belongs to the current leadership.
         let ready =
@@ -118,12 +128,38 @@ pub async fn route(context: &Context, was_forwarded: bool) -> Result<RequestRout
                     tokio::select! {
                         changed = leadership.changed() => changed.is_ok(),
                         changed = leading.changed() => changed.is_ok(),
+                        Ok(()) = standing.changed() => true,
                     }
                 };
                 if !timeout_at(until, changed).await.unwrap_or(false) {
                     return Ok(RequestRoute::Nowhere);
                 }
             }
+        }
+    }
+}
+
+/// Answers the call with which dmctl chooses among its addresses. The method is in no service, so
+/// dmctl of every version takes `Unimplemented` to mean that it may use this master.
+pub(crate) fn greeting(context: &Context) -> Router {
+    let context = context.clone();
+    let answer = move || async move {
+        let status = match require_member(&context) {
+            Ok(()) => Status::unimplemented("this dm-master accepts requests"),
+            Err(error) => error.into(),
+        };
+        status.into_http::<Body>()
+    };
+
+    Router::new().route("/pb.Master/AreYouThere", post(answer))
+}
+
+fn require_member(context: &Context) -> Result<(), Error> {
+    let standing = *context.cluster.node().standing().borrow();
+    match standing {
+        Standing::Member => Ok(()),
+        Standing::Disowned | Standing::Removed => {
+            Err(Error::NotAMember { name: context.name.clone() })
         }
     }
 }

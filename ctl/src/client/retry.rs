@@ -5,12 +5,14 @@
 //! repeated if it might have taken effect. A request is idempotent if it only reads, if it sets a
 //! state, or if it has a [`request_id`].
 
-use std::{error::Error, time::Duration};
+use std::time::Duration;
 
 use dm_proto::{error_text, pb};
 use dm_runtime::channel::was_never_sent;
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Response, Status};
+
+use super::failure::is_broken_connection;
 
 /// How long a request is repeated after its first failure. This covers several elections; a cluster
 /// that has no leader for longer needs the operator, who should hear of it.
@@ -78,17 +80,7 @@ impl Retries {
                 let is_own_operation = code == TASK_BUSY && self.has_failed();
                 (LEADERSHIP_ERRORS.contains(&code) || is_own_operation).then(|| refusal.to_owned())
             }
-            // Only the transport's errors have a source. A master that forwards the request passes
-            // on just their code.
-            Err(status)
-                if status.source().is_some()
-                    || matches!(
-                        status.code(),
-                        Code::Unavailable | Code::Unknown | Code::Cancelled
-                    ) =>
-            {
-                Some(status.message().to_owned())
-            }
+            Err(status) if is_broken_connection(status) => Some(status.message().to_owned()),
             Err(_) => self.unaccepted(attempt),
         }
     }

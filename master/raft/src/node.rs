@@ -42,6 +42,7 @@ pub use self::{
     members::RaftMember,
     options::{InitialCluster, Listen, NodeOptions, NodeStart, Profile, SnapshotLimits},
     propose::{Committed, ProposeError},
+    removed::Standing,
     statistics::NodeStats,
     transfer::{Transfer, TransferError},
 };
@@ -74,7 +75,7 @@ struct Shared {
     /// Set by a background task that has found a reason why this node must stop.
     broken: watch::Receiver<Option<Arc<Error>>>,
     leadership: watch::Receiver<Leadership>,
-    removed: watch::Receiver<bool>,
+    standing: watch::Receiver<Standing>,
     profile: Profile,
     timeout: Duration,
     peer_addr: std::net::SocketAddr,
@@ -136,7 +137,7 @@ impl Node {
     /// have removed it. The process should exit.
     pub async fn fatal(&self) -> Arc<Error> {
         let mut metrics = self.shared.raft.metrics();
-        let mut removed = self.shared.removed.clone();
+        let mut standing = self.standing();
         let mut broken = self.shared.broken.clone();
 
         loop {
@@ -149,7 +150,7 @@ impl Node {
                 );
             }
 
-            if *removed.borrow_and_update() {
+            if *standing.borrow_and_update() == Standing::Removed {
                 return Arc::new(Error::Removed);
             }
             if let Some(error) = &*broken.borrow_and_update() {
@@ -168,7 +169,7 @@ impl Node {
                     return Arc::new(Error::Fatal("raft is gone".to_owned()));
                 },
                 // the watchers end with the node, and then the metrics show why
-                Ok(()) = removed.changed() => {}
+                Ok(()) = standing.changed() => {}
                 Ok(()) = broken.changed() => {}
             }
         }

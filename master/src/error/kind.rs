@@ -39,7 +39,9 @@ impl Error {
         match self {
             Self::Rejected(rejection) => rejection_kind(rejection),
             Self::Propose(error) if error.is_before_append() => ErrorKind::NotAccepted,
-            Self::NoLeader { .. } | Self::ForwardedTwice => ErrorKind::NotAccepted,
+            Self::NoLeader { .. } | Self::ForwardedTwice | Self::NotAMember { .. } => {
+                ErrorKind::NotAccepted
+            }
             Self::Propose(_) | Self::LeadershipLost => ErrorKind::OutcomeUnknown,
             // Both are worth a retry. A follower that has not yet applied the first access rule
             // lacks the key with which it must sign a forwarded request. A command whose audit

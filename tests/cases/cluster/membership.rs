@@ -3,11 +3,21 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, Result, ensure};
-use dm_tests::{ServerKind, cluster::Options, wait};
+use anyhow::{Context, Result, anyhow, ensure};
+use dm_proto::pb::{TransferLeaderRequest, master_client::MasterClient};
+use dm_tests::{
+    ServerKind,
+    cluster::{Cluster, Options, faults::Route},
+    wait,
+};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::{TcpListener, TcpStream},
+};
 
 use super::{
     fixture::{Fixture, SOON, refused},
@@ -299,6 +309,95 @@ async fn an_evicted_master_does_not_lead() -> Result<()> {
     .await?;
 
     println!("evict: {evicted} gave way to {next}, then to {third}, and leads again");
+
+    Ok(())
+}
+
+/// Two masters are replaced. The first one to go still knows the second as its leader.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_removed_master_sends_dmctl_to_the_next_one() -> Result<()> {
+    let options = Options { n_masters: 3, n_workers: 0, has_faults: true, ..Options::default() };
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::start(folder.path(), options).await?;
+    for name in ["master4", "master5"] {
+        cluster.join_master(name)?;
+        cluster.wait_ready(name).await?;
+    }
+
+    let leader = cluster.wait_leader(SOON).await?;
+    let follower = if leader == "master1" { "master2" } else { "master1" };
+    let removed = cluster.master_addr(follower)?;
+    let mut addrs = cluster.master_addrs();
+    addrs.sort_by_key(|addr| *addr != removed);
+    let dmctl = cluster.dmctl().at(addrs.join(","));
+
+    // Without the answers of the new members, it never exits, however slow this test is.
+    for name in ["master4", "master5"] {
+        let port = cluster.peer_addr(name)?.parse::<SocketAddr>()?.port();
+        cluster.faults()?.set_route(follower, port, Route::Refused)?;
+    }
+
+    for name in [follower, &leader] {
+        dmctl.ok(&["offline-member", "--master", "-n", name]).await?;
+    }
+    cluster.process(&leader)?.kill()?;
+
+    let begun = Instant::now();
+    let drill = dmctl.run(&["transfer-leader", "--force"]).await?;
+    println!("transfer-leader took {:?}", begun.elapsed());
+    ensure!(drill.code == Some(0), "{drill:?}");
+
+    let refusal = dmctl.at(&removed).run(&["query-status"]).await?;
+    ensure!(refusal.code == Some(1) && refusal.stderr.contains("60117"), "{refusal:?}");
+
+    // A client that does not choose among addresses is refused too.
+    let mut master = MasterClient::connect(format!("http://{removed}")).await?;
+    let status = master.transfer_leader(TransferLeaderRequest::default()).await.unwrap_err();
+    ensure!(status.code() == tonic::Code::FailedPrecondition, "{status}");
+    ensure!(status.message().contains("60117"), "{status}");
+
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_connection_that_breaks_during_a_command_leaves_its_outcome_unknown() -> Result<()> {
+    let options = Options { n_masters: 1, n_workers: 0, ..Options::default() };
+    let folder = tempfile::tempdir()?;
+    let cluster = Cluster::start(folder.path(), options).await?;
+
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let dmctl = cluster.dmctl().at(listener.local_addr()?.to_string());
+    let forward_until_the_request = async {
+        let (mut client, _) = listener.accept().await?;
+        drop(listener);
+        let mut master = TcpStream::connect(cluster.master_addr("master1")?).await?;
+
+        let (mut from_client, mut to_client) = client.split();
+        let (mut from_master, mut to_master) = master.split();
+        let requests = async {
+            let mut sent = Vec::new();
+            while !String::from_utf8_lossy(&sent).contains("master1") {
+                let n_before = sent.len();
+                ensure!(from_client.read_buf(&mut sent).await? > 0, "dmctl sent no request");
+                to_master.write_all(&sent[n_before..]).await?;
+            }
+
+            anyhow::Ok(())
+        };
+
+        tokio::select! {
+            forwarded = requests => forwarded,
+            ended = tokio::io::copy(&mut from_master, &mut to_client) => Err(anyhow!("{ended:?}")),
+        }
+    };
+
+    // The repetitions reach no master, which must not hide the first attempt.
+    let command = ["operate-leader", "cancel-evict", "master1"];
+    let (output, forwarded) = tokio::join!(dmctl.run(&command), forward_until_the_request);
+    let output = forwarded.and(output)?;
+    ensure!(output.code == Some(1), "{output:?}");
+    ensure!(output.stderr.contains("60119"), "{output:?}");
+    ensure!(output.stderr.contains("may have taken effect"), "{output:?}");
 
     Ok(())
 }

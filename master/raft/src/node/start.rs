@@ -25,9 +25,9 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::{Routes, interceptor::InterceptedService};
 
 use super::{
-    InitialCluster, Leadership, Listen, Node, NodeOptions, NodeStart, Shared, candidacy::Candidacy,
-    disk_watch, health, identity, leadership, log_compaction, options, propose::batch::Queue,
-    register, removed as removal_watch, voters,
+    InitialCluster, Leadership, Listen, Node, NodeOptions, NodeStart, Shared, Standing,
+    candidacy::Candidacy, disk_watch, health, identity, leadership, log_compaction, options,
+    propose::batch::Queue, register, removed as removal_watch, voters,
 };
 use crate::{
     disk::Disk,
@@ -116,7 +116,7 @@ pub(super) async fn open(mut options: NodeOptions) -> Result<Node, Error> {
     }
 
     let stop = CancellationToken::new();
-    let (removal, removed) = watch::channel(false);
+    let (removal, standing) = watch::channel(Standing::Member);
     let (shown, leadership) = watch::channel(Leadership::NoLeader { since: Instant::now() });
     let disk = Arc::new(Disk::new(&directory, options.disk));
     let service = PeerService {
@@ -156,6 +156,7 @@ pub(super) async fn open(mut options: NodeOptions) -> Result<Node, Error> {
         tokio::spawn(removal_watch::watch_removal(
             raft.clone(),
             Arc::clone(&peers),
+            options.profile.election_max(),
             removal,
             stop.clone(),
         )),
@@ -186,7 +187,7 @@ pub(super) async fn open(mut options: NodeOptions) -> Result<Node, Error> {
             candidacy,
             broken: why_broken,
             leadership,
-            removed,
+            standing,
             profile: options.profile,
             timeout: options.timeout,
             peer_addr,
