@@ -77,7 +77,10 @@ pub enum Error {
     MoveUnfinished { source_id: SourceId, worker: WorkerName, seconds: u64, why: String },
     #[error("{errors}")]
     SubtaskFailed { errors: String },
-    #[error("request to the dm-worker of {source_id} is not done after {seconds} s")]
+    #[error(
+        "the command is stored, but no dm-worker of {source_id} has confirmed it within \
+         {seconds} s; it takes effect when one does"
+    )]
     WorkerTimeout { source_id: SourceId, seconds: u64 },
     #[error("no dm-worker is available for source {source_id}: {why}")]
     WorkerUnavailable { source_id: SourceId, why: String },
