@@ -60,7 +60,7 @@ pub(crate) async fn connect(
         match ended {
             Some(Ok((_, Ok(channel)))) => {
                 return Ok(MasterClient::with_interceptor(channel, bearer)
-                    .max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES)
+                    .max_decoding_message_size(dm_proto::MAX_ANSWER_BYTES)
                     .max_encoding_message_size(dm_proto::MAX_MESSAGE_BYTES));
             }
             Some(Ok((at, Err(reason)))) => drop(failures.insert(at, reason)),
