@@ -407,3 +407,51 @@ async fn an_automatic_repair_deletes_only_orphans_even_when_it_is_retried() -> R
 
     task.ensure_no_panic()
 }
+
+/// In `ring`, the cycle is longer than a batch. In `own`, replacing a row would lose a value.
+async fn exchanged_unique_values(versions: [Version; 2]) -> Result<()> {
+    let ring: Vec<_> = (0..120).map(|id| format!("({id}, {id})")).collect();
+    let tables = format!(
+        "CREATE TABLE two (id INT PRIMARY KEY, u INT NOT NULL UNIQUE);
+         INSERT INTO two VALUES (1, 1), (2, 2), (3, 3);
+         CREATE TABLE child (id INT PRIMARY KEY, two INT,
+                             FOREIGN KEY (two) REFERENCES two (id) ON DELETE CASCADE);
+         INSERT INTO child VALUES (1, 1);
+         CREATE TABLE own LIKE two; INSERT INTO own SELECT * FROM two;
+         CREATE TABLE ring LIKE two; INSERT INTO ring VALUES {}",
+        ring.join(",")
+    );
+    let damage = "UPDATE two SET u = -u WHERE id < 3; UPDATE two SET u = 3 + u WHERE id < 3;
+         ALTER TABLE own ADD note INT; UPDATE own SET note = 7;
+         UPDATE own SET u = -u WHERE id < 3; UPDATE own SET u = 3 + u WHERE id < 3;
+         UPDATE ring SET u = u + 1000; UPDATE ring SET u = (id + 1) % 120";
+    let (pair, task) = damaged(versions, &tables, damage).await?;
+
+    task.dmctl("validation repair t --all").await?;
+    let refused = refusals(&pair).await?;
+    ensure!(refused.len() == 2 && refused[1].starts_with("own "), "{refused:#?}");
+    ensure!(pair.target.number("SELECT COUNT(*) FROM app.own WHERE note = 7").await? == 3);
+
+    let offered = refused[0].split("`dmctl ").nth(1).context("a command")?;
+    task.dmctl(offered.trim_end_matches('`')).await?;
+    until_true(&pair, "SELECT COUNT(*) = 3 FROM app.own WHERE u = id").await?;
+    script(&pair.target, "ALTER TABLE own DROP note").await?;
+    pair.same(&["app"]).await?;
+    task.ensure_no_panic()
+}
+
+#[tokio::test]
+async fn exchanged_unique_values_are_repaired_in_mariadb() -> Result<()> {
+    exchanged_unique_values([MARIA; 2]).await
+}
+
+#[tokio::test]
+async fn exchanged_unique_values_are_repaired_in_mysql_9() -> Result<()> {
+    exchanged_unique_values([Version::MYSQL_9_7; 2]).await
+}
+
+#[tokio::test]
+#[ignore = "needs TiDB"]
+async fn exchanged_unique_values_are_repaired_from_mysql_in_tidb() -> Result<()> {
+    exchanged_unique_values([Version::MYSQL_9_7, Version::TIDB]).await
+}

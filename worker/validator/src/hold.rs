@@ -21,13 +21,23 @@ pub struct RepairTarget {
     pub dialect: Dialect,
     /// Whether the target's TIMESTAMP range ends in 2038.
     pub ends_in_2038: bool,
+    /// Whether repairs run with `foreign_key_checks`, so that a DELETE may cascade.
+    pub checks_foreign_keys: bool,
 }
 
 /// One transaction. The reply says why it was not committed, if so.
 #[derive(Debug)]
 pub struct RepairWrite {
     pub statements: Vec<SqlWrite>,
-    pub reply: oneshot::Sender<Option<String>>,
+    pub reply: oneshot::Sender<Option<RepairFailure>>,
+}
+
+/// Why a repair's transaction was not committed.
+#[derive(Debug)]
+pub struct RepairFailure {
+    /// The server's error number, or 0.
+    pub number: u16,
+    pub reason: String,
 }
 
 /// Dropping it lets replication continue.
@@ -42,9 +52,10 @@ impl Hold {
     }
 
     /// Commits one transaction, or says why that has failed.
-    pub(crate) async fn write(&self, statements: Vec<SqlWrite>) -> Result<(), String> {
+    pub(crate) async fn write(&self, statements: Vec<SqlWrite>) -> Result<(), RepairFailure> {
+        let expired = || RepairFailure { number: 0, reason: EXPIRED.to_owned() };
         let (reply, answer) = oneshot::channel();
-        self.0.send(RepairWrite { statements, reply }).await.map_err(|_| EXPIRED)?;
-        answer.await.map_err(|_| EXPIRED)?.map_or(Ok(()), Err)
+        self.0.send(RepairWrite { statements, reply }).await.map_err(|_| expired())?;
+        answer.await.map_err(|_| expired())?.map_or(Ok(()), Err)
     }
 }

@@ -118,7 +118,7 @@ use self::{
 };
 pub use self::{
     handle::{Applied, Handle, Inbox},
-    hold::{HoldRequest, RepairTarget, RepairWrite},
+    hold::{HoldRequest, RepairFailure, RepairTarget, RepairWrite},
     repair::{blocker::Blocker, reconcile::reconcile},
     session::standby::wait_for_departures,
     subtask::{Replication, Subtask},

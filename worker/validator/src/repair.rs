@@ -8,6 +8,9 @@
 //! source's current rows. `Stale` (the table changed meanwhile) and `Waiting` errors leave the
 //! requests for a later attempt.
 //!
+//! Rows that have exchanged unique values block each other's UPDATE. They are deleted and inserted
+//! again in one transaction.
+//!
 //! The *requester* of a repair is an operator, or replication after a DDL or a skipped cascade. It
 //! determines whether the repair may delete an `Extra` row, one that only the target has
 //! (internals/validation.md, "Repair").
@@ -22,7 +25,7 @@ use std::{
     time::Duration,
 };
 
-use dm_model::error::Chain;
+use dm_model::{TableName, error::Chain, shell_word};
 use dm_store::{
     fence::SqlWrite,
     validation::{RecordScope, Selection, ValidationStore},
@@ -43,7 +46,7 @@ use crate::{
     catalog::Entry,
     compare::parents,
     error::{Error, Result},
-    hold::{Hold, RepairTarget},
+    hold::{Hold, RepairFailure, RepairTarget},
     job::Job,
 };
 
@@ -51,6 +54,10 @@ use crate::{
 const BATCH_ROWS: usize = 50;
 /// A row with longer statements gets a transaction of its own.
 const MAX_SHARED_ROW_BYTES: usize = 16 * 1024;
+/// The most rows that are replaced in one transaction, which has to end within one pause.
+const MAX_REPLACED_ROWS: usize = 1_000;
+/// `ER_DUP_ENTRY` and `ER_DUP_ENTRY_WITH_KEY_NAME`.
+const ER_DUPLICATE: [u16; 2] = [1062, 1586];
 /// A table's remaining rows are given up after this many iterations that have finished none of
 /// them.
 const MAX_IDLE_ITERATIONS: u32 = 5;
@@ -66,8 +73,20 @@ enum Outcome {
     WasEqual,
     /// The attempt has failed, but another may succeed.
     Again(String),
+    /// As `Again`: another row of the target has one of its unique values.
+    Blocked(String),
     /// No further attempt is made.
     Refused(String),
+}
+
+/// Which rows of an attempt share a transaction.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Sharing {
+    None,
+    /// The children of a cascade.
+    Cascade,
+    /// The rows that need an UPDATE, which are replaced instead. No other row is written.
+    Replacement,
 }
 
 /// A difference whose rows were read, and whose requester may have it repaired.
@@ -148,21 +167,32 @@ impl Repairer {
         let mut n_idle_iterations = 0;
         loop {
             let mut left = Vec::new();
+            let mut blocked = Vec::new();
+            let sharing = if n_idle_iterations == 0 { Sharing::Cascade } else { Sharing::None };
+            let may_retry = n_idle_iterations < MAX_IDLE_ITERATIONS;
             for batch in ids.chunks(BATCH_ROWS) {
-                let mut by_outcome: BTreeMap<Outcome, Vec<u64>> = BTreeMap::new();
-                let shares_commit = n_idle_iterations == 0;
-                for (id, outcome) in Box::pin(self.attempt(entry, batch, shares_commit)).await? {
+                let mut finished = Vec::new();
+                for (id, outcome) in Box::pin(self.attempt(entry, batch, sharing)).await? {
                     match outcome {
-                        Outcome::Again(_) if n_idle_iterations < MAX_IDLE_ITERATIONS => {
-                            left.push(id)
+                        Outcome::Again(_) if may_retry => left.push(id),
+                        Outcome::Blocked(_) if may_retry => {
+                            left.push(id);
+                            blocked.push(id);
                         }
-                        last => by_outcome.entry(last).or_default().push(id),
+                        last => finished.push((id, last)),
                     }
                 }
+                self.finish_all(entry, finished).await?;
+            }
 
-                for (outcome, ids) in by_outcome {
-                    self.finish(entry, &ids, outcome).await?;
-                }
+            // With foreign key checks, deleting a row would delete or change its children.
+            if (2..=MAX_REPLACED_ROWS).contains(&blocked.len()) && !self.target.checks_foreign_keys
+            {
+                let mut finished =
+                    Box::pin(self.attempt(entry, &blocked, Sharing::Replacement)).await?;
+                finished.retain(|(_, outcome)| matches!(outcome, Outcome::Repaired(_)));
+                left.retain(|id| finished.iter().all(|(repaired, _)| repaired != id));
+                self.finish_all(entry, finished).await?;
             }
 
             if left.is_empty() {
@@ -176,12 +206,12 @@ impl Repairer {
     }
 
     /// Tries to repair one batch within one hold: reads both sides, writes the rows, and reads them
-    /// back. Without `shares_commit`, each row has a transaction of its own.
+    /// back.
     async fn attempt(
         &mut self,
         entry: &Arc<Entry>,
         ids: &[u64],
-        shares_commit: bool,
+        sharing: Sharing,
     ) -> Result<Vec<(u64, Outcome)>> {
         if self.store.settings().await?.is_cut_over {
             return Ok(ids
@@ -252,15 +282,18 @@ impl Repairer {
             }
         }
 
-        let mut written = Vec::new();
-        if shares_commit {
-            written = write_cascade(&self.job, &batch, &hold, &rows).await;
-        }
+        let written = match sharing {
+            Sharing::None => Vec::new(),
+            Sharing::Cascade => write_cascade(&self.job, &batch, &hold, &rows).await,
+            Sharing::Replacement => replace(&self.job, &batch, &hold, &rows).await,
+        };
 
         let mut tried = Vec::new();
         for row in rows {
             let outcome = if written.contains(&row.id) {
                 Outcome::Repaired(row.request.requester)
+            } else if sharing == Sharing::Replacement {
+                continue;
             } else {
                 write(&self.job, &batch, &hold, &row).await
             };
@@ -280,9 +313,26 @@ impl Repairer {
         Ok(outcomes)
     }
 
+    async fn finish_all(&mut self, entry: &Entry, outcomes: Vec<(u64, Outcome)>) -> Result<()> {
+        let mut by_outcome: BTreeMap<Outcome, Vec<u64>> = BTreeMap::new();
+        for (id, outcome) in outcomes {
+            by_outcome.entry(outcome).or_default().push(id);
+        }
+
+        for (outcome, ids) in by_outcome {
+            self.finish(entry, &ids, outcome).await?;
+        }
+
+        Ok(())
+    }
+
     async fn finish(&mut self, entry: &Entry, ids: &[u64], outcome: Outcome) -> Result<()> {
         let table = &entry.shard.name;
         let n_rows = ids.len();
+        let reopened = |why: String| {
+            warn!(%table, n_rows, why, "rows not repaired; see `dmctl validation show-error`");
+            (DifferenceState::Open, format!("not repaired: {why}"))
+        };
         let (state, note) = match outcome {
             Outcome::Repaired(requester) => {
                 info!(%table, n_rows, "rows repaired");
@@ -291,10 +341,11 @@ impl Repairer {
             Outcome::WasEqual => {
                 (DifferenceState::Resolved, "the rows were equal before the repair".to_owned())
             }
-            Outcome::Again(why) | Outcome::Refused(why) => {
-                warn!(%table, n_rows, why, "rows not repaired; see `dmctl validation show-error`");
-                (DifferenceState::Open, format!("not repaired: {why}"))
-            }
+            Outcome::Again(why) | Outcome::Refused(why) => reopened(why),
+            Outcome::Blocked(why) => reopened(format!(
+                "{why}; repair it together with the row that has this value, or run `{}`",
+                copy_command(&self.job, table)
+            )),
         };
 
         self.store.mark(requested(ids), state, &note).await?;
@@ -332,6 +383,30 @@ async fn write_cascade(job: &Job, batch: &Batch<'_>, hold: &Hold, rows: &[Permit
     if hold.write(statements).await.is_ok() { ids } else { Vec::new() }
 }
 
+/// Deletes the rows that need an UPDATE, which frees all their unique values, and then inserts the
+/// source's rows in the same transaction. Returns the IDs of their differences, or none if it has
+/// failed.
+async fn replace(job: &Job, batch: &Batch<'_>, hold: &Hold, rows: &[Permitted]) -> Vec<u64> {
+    let mut by_requester: BTreeMap<Requester, Vec<u64>> = BTreeMap::new();
+    let mut statements = Vec::new();
+    let mut inserts = Vec::new();
+    for Permitted { id, request, key, .. } in rows {
+        let Some([delete, insert]) = batch.replacement(&job.context.subtask, key) else { continue };
+        by_requester.entry(request.requester).or_default().push(*id);
+        statements.push(delete);
+        inserts.push(insert);
+    }
+
+    statements.extend(inserts);
+    statements
+        .extend(by_requester.iter().map(|(requester, ids)| mark_written(job, ids, *requester)));
+    if statements.is_empty() || hold.write(statements).await.is_err() {
+        return Vec::new();
+    }
+
+    by_requester.into_values().flatten().collect()
+}
+
 /// Repairs one row. `batch.action` is what the target needs, given the rows just read. A row is
 /// deleted only if the request was for an `Extra` row, one that only the target has.
 async fn write(job: &Job, batch: &Batch<'_>, hold: &Hold, row: &Permitted) -> Outcome {
@@ -360,9 +435,13 @@ async fn write(job: &Job, batch: &Batch<'_>, hold: &Hold, row: &Permitted) -> Ou
         (_, Ok(mut statements)) => {
             statements.push(mark_written(job, &[row.id], requester));
 
-            hold.write(statements)
-                .await
-                .map_or_else(Outcome::Again, |()| Outcome::Repaired(requester))
+            match hold.write(statements).await {
+                Ok(()) => Outcome::Repaired(requester),
+                Err(RepairFailure { number, reason }) if ER_DUPLICATE.contains(&number) => {
+                    Outcome::Blocked(reason)
+                }
+                Err(failure) => Outcome::Again(failure.reason),
+            }
         }
     }
 }
@@ -374,6 +453,16 @@ fn mark_written(job: &Job, ids: &[u64], requester: Requester) -> SqlWrite {
     let scope = RecordScope { meta_schema: config.meta_schema.clone(), subtask: config.id.clone() };
     let request = RepairRequest { requester, state: RepairState::Written };
     SqlWrite::new(scope.request_sql(requested(ids), request))
+}
+
+fn copy_command(job: &Job, table: &TableName) -> String {
+    let id = &job.context.subtask.config.id;
+    format!(
+        "dmctl table copy {} {} -s {}",
+        shell_word(id.task.as_str()),
+        shell_word(&format!("{}.{}", table.schema, table.table)),
+        shell_word(id.source.as_str())
+    )
 }
 
 fn requested(ids: &[u64]) -> Selection<'_> {

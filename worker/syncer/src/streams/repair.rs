@@ -13,7 +13,7 @@ use dm_fence::SequenceNumber;
 use dm_replication::engine::{Config, Input};
 use dm_subtask::{end::EarlyEnd, ownership::Ownership, target::writer::WriteRefusal};
 use dm_translate::Feature;
-use dm_validator::{HoldRequest, RepairTarget, RepairWrite};
+use dm_validator::{HoldRequest, RepairFailure, RepairTarget, RepairWrite};
 use tokio::{
     sync::mpsc,
     time::{Instant, timeout_at},
@@ -34,6 +34,7 @@ pub(super) fn offer(ownership: &Ownership, config: &Config) -> mpsc::Receiver<Ho
         holds,
         dialect: config.dialect,
         ends_in_2038,
+        checks_foreign_keys: config.parent_keys,
     });
 
     requests
@@ -67,8 +68,9 @@ pub(super) async fn serve(streams: &mut Streams, request: HoldRequest) -> Result
                     .await
                 {
                     Ok(()) => None,
-                    Err(WriteRefusal::Data { message, .. }) => {
-                        Some(format!("the target refused the write{message}"))
+                    Err(WriteRefusal::Data { number, message }) => {
+                        let reason = format!("the target refused the write{message}");
+                        Some(RepairFailure { number, reason })
                     }
                     Err(WriteRefusal::EarlyEnd(end)) => return Err(end),
                 };

@@ -168,6 +168,28 @@ impl<'a> Batch<'a> {
         }
     }
 
+    /// A DELETE and an INSERT that together have the effect of the key's UPDATE. `None` if it needs
+    /// no UPDATE, or if they would lose values that only the target has.
+    pub(super) fn replacement(&self, subtask: &Subtask, key: &Key) -> Option<[SqlWrite; 2]> {
+        let plan = &self.comparison.plan;
+        let target = &plan.target.side;
+        let is_stored = |name: &String| {
+            target.table_def.column(name).is_some_and(|(_, column)| column.generated.is_none())
+        };
+        if self.action(key) != Action::Update
+            || self.statements(subtask, key).is_err()
+            || plan.ignored_columns.iter().any(is_stored)
+        {
+            return None;
+        }
+
+        let condition = plan.target.exact_condition(key, &self.hashes[key])?;
+        Some([
+            SqlWrite::new(format!("DELETE FROM {} WHERE {condition} LIMIT 1", target.name)),
+            SqlWrite::new(self.rows[key].clone().ok()?.insert),
+        ])
+    }
+
     /// Reads rows back, and returns the keys under which the target has what the source had.
     pub(super) async fn equal_keys(
         &self,
