@@ -131,7 +131,7 @@ pub use self::{
     foreign_proxies::foreign_proxies,
     impose::impose,
     readers::readers,
-    restriction::{admit_reverse, describe, lift, reimpose},
+    restriction::{admit_reverse, describe, lift, reimpose, still_locked},
     shared_locks::shared_locks,
     watch::Watch,
 };

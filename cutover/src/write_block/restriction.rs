@@ -94,6 +94,18 @@ pub async fn reimpose(session: &mut Inspector, restrictions: &[Restriction]) -> 
     state.switch_variables(session, restrictions, Change::Impose).await
 }
 
+/// Those of `accounts` that the server has and that are locked now. An operator may have unlocked
+/// the others.
+///
+/// # Errors
+/// DM may not read the server's accounts, or the server does not answer.
+pub async fn still_locked(session: &mut Inspector, accounts: &[Account]) -> Result<Vec<Account>> {
+    let state = State::read(session, &[], accounts).await?;
+    let locked =
+        state.accounts.into_iter().filter(|(it, is_locked)| *is_locked && accounts.contains(it));
+    Ok(locked.map(|(account, _)| account).collect())
+}
+
 /// Lets DM's own user write to the former source, while the application stays blocked. The
 /// connections that proxies have `held` stay open: in a rollback, a locked account cannot open a
 /// standby connection.

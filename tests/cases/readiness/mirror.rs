@@ -1,11 +1,11 @@
 //! A mirror reports what the target makes worse, also for writes, and nothing else.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use dm_tests::{Server, ServerOptions, Version, wait};
 use mysql_async::{Conn, prelude::Queryable};
 
 use crate::proxy::{
-    fixture::{SOON, Shop, connect},
+    fixture::{SOON, Shop, connect, is_on},
     mirror_report::{items, mirrored},
 };
 
@@ -91,4 +91,27 @@ async fn between_equal_servers() -> Result<()> {
 #[ignore = "needs TiDB"]
 async fn into_tidb() -> Result<()> {
     Box::pin(mirror_into(Version::TIDB)).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_a_rollback_the_fix_lets_a_mirror_in() -> Result<()> {
+    let shop = Shop::start().await?;
+    let proxy = shop.proxy("a").await?;
+    let mut session = connect(&proxy).await?;
+    shop.cutover("shop").await?;
+    shop.move_application("rollback shop").await?;
+
+    let statements = ["SELECT n FROM totals", "UPDATE totals SET n = 1 WHERE client = 1"].repeat(8);
+    let locked = mirrored(&shop, send(&mut session, &statements)).await?;
+    let fix = locked["mirror"]["gaps"][0]["fix"].as_str().unwrap_or_default();
+    let unlock = &fix[fix.find("ALTER USER").with_context(|| format!("{locked:#}"))?..];
+    shop.target.execute_as_root(&[unlock]).await?;
+
+    let answer = mirrored(&shop, send(&mut session, &statements)).await?;
+    ensure!(answer["mirror"]["triedPercent"] == 100, "{answer:#}");
+
+    shop.cutover("shop").await?;
+    ensure!(is_on(&mut session, &shop.target).await?);
+
+    Ok(())
 }

@@ -11,8 +11,8 @@
 
 use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration};
 
-use dm_cutover::{Migration, checklist, proof::TaskStatus};
-use dm_cutover_machine::{EventRefusal, Options};
+use dm_cutover::{Migration, checklist, proof::TaskStatus, write_block};
+use dm_cutover_machine::{EventRefusal, Options, plan::Account};
 use dm_model::TaskName;
 use dm_proto::{
     pb,
@@ -161,19 +161,40 @@ fn is_copying(status: &pb::QueryStatusListResponse) -> bool {
 
 /// Runs the mirror to its end, and publishes the verdict or the error.
 async fn conduct(leading: &LeaderState, migration: &Migration, mirror: &Mirror, percent: u32) {
-    let server_info = match Box::pin(read_server_info(migration)).await {
-        Ok(server_info) => watch::Sender::new(Arc::new(server_info)),
+    let read = tokio::try_join!(
+        Box::pin(read_server_info(migration)),
+        Box::pin(own_locks(leading, migration))
+    );
+    let (server_info, measurements) = match read {
+        Ok((server_info, locks)) => {
+            (watch::Sender::new(Arc::new(server_info)), Measurements::new(locks))
+        }
         Err(failure) => return mirror.fail(failure.to_report().to_string()),
     };
     info!(task = %migration.task, percent, "mirror started");
 
+    let server_infos = server_info.subscribe();
+    let collected = collect(leading, migration, mirror, percent, server_infos, measurements);
     tokio::select! {
         biased;
-        () = Box::pin(collect(leading, migration, mirror, percent, server_info.subscribe())) => {}
+        () = Box::pin(collected) => {}
         never = Box::pin(refresh(migration, &server_info)) => match never {},
     }
 
     info!(task = %migration.task, "mirror ended");
+}
+
+/// The accounts that the write block of a rollback still keeps locked in the target.
+async fn own_locks(
+    leading: &LeaderState,
+    migration: &Migration,
+) -> dm_cutover::Result<Vec<Account>> {
+    let imposed = run::locked_accounts(&leading.cluster.local(), &migration.target.address());
+    if imposed.is_empty() {
+        return Ok(imposed);
+    }
+
+    write_block::still_locked(&mut migration.connect_target().await?, &imposed).await
 }
 
 async fn read_server_info(migration: &Migration) -> dm_cutover::Result<ServerInfo> {
@@ -206,18 +227,18 @@ async fn refresh(
     }
 }
 
-/// Orders the attached proxies until the time is over, an operator stops the mirror, or a cutover
-/// begins.
+/// Orders the attached proxies until the time is over, an operator stops the mirror, a cutover
+/// begins, or DM's own account locks leave nothing to measure.
 async fn collect(
     leading: &LeaderState,
     migration: &Migration,
     mirror: &Mirror,
     percent: u32,
     mut server_infos: watch::Receiver<Arc<ServerInfo>>,
+    mut measurements: Measurements,
 ) {
     let task = &migration.task;
     let began = Instant::now();
-    let mut measurements = Measurements::default();
 
     // The processes that have the current catalog.
     let mut informed = BTreeSet::new();
@@ -231,8 +252,10 @@ async fn collect(
         let state = leading.cluster.local();
         let is_cutting_over =
             state.cutover(task).is_some_and(|record| !record.cutover.is_settled());
-        let finish =
-            is_cutting_over || mirror.stop.is_cancelled() || began.elapsed() >= mirror.duration;
+        let finish = is_cutting_over
+            || mirror.stop.is_cancelled()
+            || began.elapsed() >= mirror.duration
+            || measurements.is_locked_out();
 
         let proxies = attached(&state, task);
         let orders = proxies.iter().map(|proxy| {

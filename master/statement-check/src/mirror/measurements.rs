@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use dm_cutover_machine::plan::Account;
 use dm_proto::proxy::{MirrorDigest, MirrorError, MirrorLatency, MirrorResult};
 use dm_statement::verdict::latency::Histogram;
 
@@ -14,7 +15,11 @@ use dm_statement::verdict::latency::Histogram;
 /// totals since the start, so it replaces the previous one. That of a proxy which has died or left
 /// still counts.
 #[derive(Default)]
-pub struct Measurements(BTreeMap<String, ProxyAnswer>);
+pub struct Measurements {
+    answers: BTreeMap<String, ProxyAnswer>,
+    /// The accounts that DM's write block had locked in the target when the mirror began.
+    own_locks: Vec<Account>,
+}
 
 /// What one process has answered.
 #[derive(Default)]
@@ -47,6 +52,30 @@ pub(super) struct Timing<'a> {
 }
 
 impl Measurements {
+    /// `own_locks` are the accounts that DM keeps locked in the target, as it does after a
+    /// rollback.
+    pub fn new(own_locks: Vec<Account>) -> Self {
+        Self { answers: BTreeMap::new(), own_locks }
+    }
+
+    /// Whether DM's own account locks have kept the proxies from trying any statement.
+    pub fn is_locked_out(&self) -> bool {
+        !self.locks_met().is_empty() && self.results().all(|result| result.digests.is_empty())
+    }
+
+    /// DM's locked accounts of the users that could not log in.
+    pub(super) fn locks_met(&self) -> Vec<&Account> {
+        let gaps = || self.results().flat_map(|result| &result.gaps);
+        let is_met = |account: &&Account| {
+            !account.user.is_empty() && gaps().any(|gap| gap.refused_user == account.user)
+        };
+        self.own_locks.iter().filter(is_met).collect()
+    }
+
+    fn results(&self) -> impl Iterator<Item = &MirrorResult> {
+        self.answers().filter_map(|proxy| proxy.result.as_ref())
+    }
+
     /// Notes the answer of the process `instance_uuid`, or why it has none.
     pub fn record(
         &mut self,
@@ -54,7 +83,7 @@ impl Measurements {
         name: &str,
         answer: Result<MirrorResult, String>,
     ) {
-        let contribution = self.0.entry(instance_uuid.to_owned()).or_default();
+        let contribution = self.answers.entry(instance_uuid.to_owned()).or_default();
         name.clone_into(&mut contribution.name);
         match answer {
             Ok(result) => (contribution.result, contribution.error) = (Some(result), None),
@@ -63,19 +92,14 @@ impl Measurements {
     }
 
     pub(super) fn answers(&self) -> impl Iterator<Item = &ProxyAnswer> {
-        self.0.values()
+        self.answers.values()
     }
 
     /// The digests of all proxies, sorted by the time that the target adds, and then by their
     /// calls, both descending.
     pub(super) fn digests(&self) -> Vec<Digest<'_>> {
         let mut by_id: BTreeMap<u64, Digest<'_>> = BTreeMap::new();
-        for part in self
-            .0
-            .values()
-            .filter_map(|proxy| proxy.result.as_ref())
-            .flat_map(|result| &result.digests)
-        {
+        for part in self.results().flat_map(|result| &result.digests) {
             by_id.entry(part.id).or_default().add(part);
         }
 

@@ -8,7 +8,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_model::human::{self, inflected, plural};
+use dm_cutover_machine::plan::Account;
+use dm_model::{
+    human::{self, inflected, plural},
+    quoting::account_identifier,
+};
 use dm_proto::{
     pb,
     proxy::MirrorResult,
@@ -39,6 +43,7 @@ pub(super) fn judge(measurements: &Measurements) -> pb::MirrorReport {
     let mut gaps = Groups::default();
     let mut proxies = Vec::new();
     let mut n_calls = 0_u64;
+    let locks = measurements.locks_met();
 
     for proxy in measurements.answers() {
         if let Some(reason) = &proxy.error {
@@ -49,7 +54,7 @@ pub(super) fn judge(measurements: &Measurements) -> pb::MirrorReport {
         if let Some(result) = &proxy.result {
             proxies.push(proxy.name.clone());
             n_calls = n_calls.saturating_add(result.statements.saturating_sub(result.unrelated));
-            add_untried(&mut gaps, &proxy.name, result);
+            add_untried(&mut gaps, &proxy.name, result, &locks);
         }
     }
 
@@ -117,8 +122,9 @@ pub(super) fn coverage(report: &pb::MirrorReport) -> String {
     )
 }
 
-/// Adds the statements that one proxy has not sent to the target.
-fn add_untried(gaps: &mut Groups, name: &str, result: &MirrorResult) {
+/// Adds the statements that one proxy has not sent to the target. `locks` are DM's own account
+/// locks that have refused a login.
+fn add_untried(gaps: &mut Groups, name: &str, result: &MirrorResult, locks: &[&Account]) {
     if !result.interruption.is_empty() {
         gaps.gap(
             format!("dm-proxy {name} has ended the mirror early: {}", result.interruption),
@@ -146,9 +152,25 @@ fn add_untried(gaps: &mut Groups, name: &str, result: &MirrorResult) {
     }
 
     for gap in &result.gaps {
-        let fix = if gap.refused_user.is_empty() { "" } else { CHECK_LOGIN };
-        gaps.gap(format!("The statements were not tried: {}", gap.reason), fix, gap.calls);
+        let fix = match gap.refused_user.as_str() {
+            "" => String::new(),
+            user if locks.iter().any(|account| account.user == user) => unlock(locks),
+            _ => CHECK_LOGIN.to_owned(),
+        };
+        gaps.gap(format!("The statements were not tried: {}", gap.reason), &fix, gap.calls);
     }
+}
+
+/// DM does not unlock the accounts by itself, because only the operator knows that no client is
+/// left that would write to the target. `dmctl prepare` keeps these locks, too.
+fn unlock(locks: &[&Account]) -> String {
+    let accounts: Vec<_> = locks.iter().map(|it| account_identifier(&it.user, &it.host)).collect();
+    format!(
+        "The rollback has locked the application out of the target. Make sure that no client \
+         connects to the target directly, execute this there, and mirror again: \
+         ALTER USER {} ACCOUNT UNLOCK;",
+        accounts.join(", ")
+    )
 }
 
 /// Adds each error of `digest` as a refusal, or as a gap if it says nothing about the statement.

@@ -1,8 +1,11 @@
 //! From the answers of proxies to the report and the checklist's item.
 
-use dm_cutover_machine::checklist::{Item, Severity};
+use dm_cutover_machine::{
+    checklist::{Item, Severity},
+    plan::Account,
+};
 use dm_model::TaskName;
-use dm_proto::proxy::{MirrorDigest, MirrorError, MirrorLatency, MirrorResult};
+use dm_proto::proxy::{MirrorDigest, MirrorError, MirrorGap, MirrorLatency, MirrorResult};
 
 use super::*;
 
@@ -196,4 +199,22 @@ fn a_query_that_reaches_the_time_limit_is_slower_and_counts_as_tried() {
     let report = finished(vec![("a", Ok(result(vec![stopped])))]).to_message(Detail::Causes);
     assert_eq!((report.digests[0].slower, report.digests[0].errors), (true, 0));
     assert_eq!((report.tried_percent, report.gaps.len()), (100, 0));
+}
+
+#[test]
+fn only_a_login_that_dm_has_locked_gets_the_fix_to_unlock_it() {
+    let judged = |user: &str, digests| {
+        let account = |user: &str| Account { user: user.into(), host: "%".into() };
+        let mut measurements = Measurements::new(vec![account("app"), account("batch")]);
+        let gap = MirrorGap { reason: "refused".into(), calls: 1, refused_user: user.into() };
+        measurements.record("a", "a", Ok(MirrorResult { gaps: vec![gap], ..result(digests) }));
+
+        let unlocks =
+            |gap: &pb::StatementGroup| gap.fix.ends_with("USER `app`@`%` ACCOUNT UNLOCK;");
+        (report::judge(&measurements).gaps.iter().any(unlocks), measurements.is_locked_out())
+    };
+
+    assert_eq!(judged("app", Vec::new()), (true, true));
+    assert_eq!(judged("app", vec![query(1, 1, 100, 100)]), (true, false));
+    assert_eq!(judged("other", Vec::new()), (false, false));
 }
