@@ -26,6 +26,8 @@ pub enum State {
     Differences,
     /// A table is suspended or needs a new copy, while the subtask runs.
     TableStopped,
+    /// The target lacks a column since a skipped DDL, so its values are omitted.
+    ColumnMissing,
     ValidationFailing,
     /// The source is a replica that is behind its primary, or does not replicate.
     SourceBehind,
@@ -47,7 +49,7 @@ pub enum State {
 }
 
 impl State {
-    const NAMES: [(Self, &str); 21] = [
+    const NAMES: [(Self, &str); 22] = [
         (Self::Error, "error"),
         (Self::NoWorker, "no-worker"),
         (Self::Silent, "silent"),
@@ -55,6 +57,7 @@ impl State {
         (Self::BinlogAtRisk, "binlog-at-risk"),
         (Self::Differences, "differences"),
         (Self::TableStopped, "table-suspended"),
+        (Self::ColumnMissing, "column-missing"),
         (Self::ValidationFailing, "validation-failing"),
         (Self::SourceBehind, "source-behind"),
         (Self::ShardDdl, "shard-ddl"),
@@ -142,6 +145,11 @@ impl pb::SubTaskStatus {
             Status::Load(load) => load.replication.as_mut(),
             Status::Msg(_) | Status::Check(_) | Status::Dump(_) => None,
         }
+    }
+
+    /// One error for each table whose target lacks columns since a skipped DDL.
+    pub fn missing_columns(&self) -> &[pb::ProcessError] {
+        self.replication().map_or(&[], |sync| &sync.missing_columns)
     }
 
     /// The tables that an error has stopped, which is in their `reason`. The subtask itself may be

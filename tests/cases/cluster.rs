@@ -31,6 +31,7 @@ mod schema_after_copy;
 mod secrets;
 mod shard_locks;
 mod shards;
+mod skipped_columns;
 mod start_position;
 mod stopping;
 mod stores;

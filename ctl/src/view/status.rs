@@ -48,6 +48,8 @@ pub(crate) fn render(response: &QueryStatusListResponse) -> String {
             let name = format!("{} on {}", subtask.name, source.source);
             rows.push(row(&source, subtask));
             errors.extend(errors_of(&name, subtask.result.as_ref()));
+            let columns = subtask.missing_columns().iter();
+            errors.extend(columns.map(|it| format!("{name}: {}", error::of_parts(it))));
 
             if let Some(Status::Load(LoadStatus { indexes: Some(indexes), .. })) = &subtask.status {
                 notes.extend(

@@ -32,7 +32,8 @@ impl HealthProblem {
             | State::Stopped
             | State::Paused
             | State::Differences
-            | State::TableStopped => true,
+            | State::TableStopped
+            | State::ColumnMissing => true,
             // A failover or a reconnect that is over within seconds is not reported.
             State::NoWorker | State::Silent | State::Retrying => !is_current,
             State::BinlogAtRisk
@@ -60,6 +61,7 @@ impl HealthProblem {
             .result
             .iter()
             .flat_map(|result| &result.errors)
+            .chain(status.missing_columns())
             .map(|error| error.message.clone());
         let reason = errors.chain(status.failed_tables().map(|table| table.reason.clone())).next();
 

@@ -54,6 +54,7 @@ pub(super) fn decide(status: &pb::SubTaskStatus, facts: &Facts) -> pb::TaskState
             State::TableStopped,
             "operator",
         ),
+        (!status.missing_columns().is_empty(), State::ColumnMissing, "operator"),
         (
             validation.is_some_and(|it| has_error(it.result.as_ref())),
             State::ValidationFailing,
@@ -236,6 +237,15 @@ mod tests {
             (sync.detached_tables, sync.detached_table_count) = (vec![table], 1);
         });
         assert_eq!(at_ddl, "catching-up shard-ddl stale source's DBA");
+    }
+
+    #[test]
+    fn a_missing_column_needs_an_operator() {
+        let state = after(|status, sync, _| {
+            status.validation.as_mut().unwrap().set_stage(Stage::Stopped);
+            sync.missing_columns.push(pb::ProcessError::default());
+        });
+        assert_eq!(state, "replicating column-missing stale operator");
     }
 
     #[test]

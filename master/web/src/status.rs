@@ -37,6 +37,7 @@ impl Appearance for State {
             Self::BinlogAtRisk => (Tone::Bad, "Binlog at risk"),
             Self::Differences => (Tone::Bad, "Differences"),
             Self::TableStopped => (Tone::Warn, "Table suspended"),
+            Self::ColumnMissing => (Tone::Bad, "Column missing"),
             Self::ValidationFailing => (Tone::Warn, "Validation failing"),
             Self::SourceBehind => (Tone::Warn, "Source behind"),
             Self::ShardDdl => (Tone::Warn, "Shard DDL"),

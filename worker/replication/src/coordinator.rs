@@ -18,6 +18,7 @@ mod joining;
 mod lock;
 mod long_ddls;
 mod meeting;
+mod missing_columns;
 mod origins;
 mod refusal;
 mod refused_execution;
@@ -43,6 +44,7 @@ pub use self::{
     joining::{CandidateWait, Candidates, Inspection, Join, MemberDef, RejoinPlanner},
     lock::{FIRST_EXECUTION_NUMBER, LockChanges, execution_number},
     long_ddls::{DdlWait, LONG_DDL, LongDdlPlanner, MAX_MERGED_DDLS, may_start_merged_ddl},
+    missing_columns::MissingColumns,
     origins::{Origin, OriginState},
     refusal::{KeyWait, Reaction, RefusalKind, StreamFailure},
     settled_shards::{SettledShard, ShardDescriber, pending_copies},

@@ -55,7 +55,7 @@ use tokio::{sync::mpsc, time::sleep};
 
 use self::{
     catch_up::CatchUpPass,
-    check::RunningCheck,
+    check::{RunningCheck, missing_columns},
     commands::UserCommands,
     control::{ControlConnection, StoredStream},
     copy::RunningCopy,
@@ -101,6 +101,8 @@ pub(super) struct Streams {
     /// The running *check*: a comparison with the source, after an ALTER for which the target
     /// computed row values.
     check: Option<RunningCheck>,
+    /// The tables whose target lacks a column since a skipped DDL.
+    missing_columns: missing_columns::Watch,
     /// The validator's requests to pause the main stream while it repairs rows.
     holds: mpsc::Receiver<dm_validator::HoldRequest>,
     /// The state loaded at startup, for the main stream's first run. Once it is used or outdated,
@@ -217,6 +219,7 @@ impl Streams {
             copy: None,
             joining: Joining::default(),
             check: None,
+            missing_columns: missing_columns::Watch::default(),
             first: Some(StoredStream {
                 resume,
                 rows,
@@ -338,6 +341,7 @@ impl Streams {
         if !self.rounds.stops_all_streams() {
             Box::pin(self.steer_long_ddls()).await?;
             Box::pin(joining::steer(self)).await?;
+            Box::pin(missing_columns::steer(self)).await?;
             if self.running.main().is_none() {
                 self.open_main().await?;
             }

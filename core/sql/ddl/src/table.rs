@@ -83,8 +83,8 @@ pub struct Column {
     pub auto_increment: bool,
     pub invisible: bool,
     pub comment: Option<String>,
-    /// An operator replaced or skipped the DDL that added this column. If the target does not have
-    /// it, its values are left out.
+    /// An operator replaced or skipped the DDL that added this column, and the target did not get
+    /// it. Its values are left out for as long as the target lacks it.
     #[serde(default)]
     pub left_out: bool,
     /// The definition is for a historical binlog position, and the column's charset at that

@@ -447,6 +447,8 @@ fn problems_of(subtask: &SubTaskStatus) -> Vec<Line> {
         ));
     }
 
+    lines.extend(subtask.missing_columns().iter().map(|it| ("Table", view::error::of_parts(it))));
+
     if let Some(sync) = subtask.replication() {
         // With no sweep pending, the notes are only about sweeps that DM refuses to make.
         if sync.pending_sweeps().next().is_none() {

@@ -219,6 +219,7 @@ fn row(task: &Task) -> Markup {
     let waits_for = match (task.state(), &first.status.explanation) {
         (State::Error, _) => "a fix of the error",
         (State::Differences, _) => "a repair",
+        (State::ColumnMissing, _) => "a column in the target",
         (State::ValidationFailing, _) => "validation",
         (State::Replicating | State::Finished | State::Unknown, _) | (_, None) => UNKNOWN,
         (_, Some(explanation)) => explanation.title.as_str(),

@@ -193,6 +193,9 @@ fn of_subtask<'a>(subtask: &Subtask<'a>) -> Vec<TaskProblem<'a>> {
         Some(TaskProblem::of_error(State::TableStopped, error, actions))
     });
 
+    let columns = subtask.status.missing_columns().iter();
+    let tables = tables.chain(columns.map(|error| failed(State::ColumnMissing, error, None)));
+
     let binlog = subtask.binlog_at_risk().map(|retention| {
         let resume = (subtask.is_paused() && subtask.errors().is_empty())
             .then(|| Action::on_task(&RESUME, scope[0].1));

@@ -218,14 +218,6 @@ pub struct TableDefs {
     touched: BTreeSet<TableName>,
 }
 
-/// What runs in the target for a DDL of the source.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Runs {
-    AsInSource,
-    /// An operator's replacement statements, or nothing if the DDL is skipped.
-    Overridden,
-}
-
 /// A scratch view to which a DDL's pieces are applied during planning; the original [`TableDefs`]
 /// stay unchanged.
 #[derive(Debug)]
@@ -381,14 +373,15 @@ impl TableDefs {
 
     /// Applies a DDL's piece in `transaction`, unless a former owner has stored its result. Returns
     /// the changed definitions. `freed`: the names that the piece drops or renames away. `seen`:
-    /// tables that the caller knows to exist, even if they are not tracked here.
+    /// tables that the caller knows to exist, even if they are not tracked here. `left_out`: the
+    /// columns that the piece adds, and that the target does not get.
     pub fn follow(
         &mut self,
         piece: &Piece,
         freed: &FreedNames,
         seen: &[TableName],
         transaction: SequenceNumber,
-        runs: Runs,
+        left_out: &[&str],
     ) -> Vec<StoredTableDef> {
         self.touched.extend(piece.tables().map(|(_, table)| table));
         if self.taken_for == Some(transaction) {
@@ -417,9 +410,7 @@ impl TableDefs {
         let new_defaults = defaults(&self.tracker);
         let of_schema = self.follow_schema(piece, old_defaults, new_defaults, transaction);
 
-        if runs == Runs::Overridden {
-            self.leave_out(&piece.added_columns(), &changed);
-        }
+        self.leave_out(left_out, &changed);
 
         // Tables without a known definition also need an entry when they are dropped or renamed.
         let named =

@@ -28,6 +28,7 @@ mod lookup;
 mod online_ddl;
 mod parse;
 mod plan;
+mod provided_columns;
 mod staged_parents;
 mod twins;
 mod withheld;
@@ -45,6 +46,7 @@ use self::{
     lookup::DdlLookup,
     parse::DdlObjects,
     plan::{DdlPlan, DdlPlanner, DdlRefusal},
+    provided_columns::ProvidedColumns,
 };
 pub(super) use self::{
     online_ddl::OnlineDdl,
@@ -162,7 +164,9 @@ impl DdlPipeline<'_> {
         let event = &event;
 
         self.refuse_twins(event)?;
-        let mut plan = self.plan(event)?;
+        let provided_columns =
+            ProvidedColumns::find(self.config, &self.sequencer.pending, self.schemas, event)?;
+        let mut plan = DdlPlan { provided_columns, ..self.plan(event)? };
         plan.candidates.extend(candidates);
         if let Assignment::OtherStream(suspended) =
             self.assigner().by_schema(named, &mut plan, event, src_ts)?

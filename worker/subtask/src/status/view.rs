@@ -138,6 +138,8 @@ pub struct SyncView {
     /// The main stream's largest cascade in flight, if it is a long one.
     pub cascade: Option<Box<RunningCascade>>,
     pub detached: Vec<DetachedTable>,
+    /// One report for each table whose target lacks columns since a skipped DDL.
+    pub missing_columns: Vec<Report>,
     /// What the main stream has waited for recently.
     pub profile: Arc<Profile>,
     /// The target has switched `innodb_change_buffering` off.

@@ -346,6 +346,7 @@ pub(super) fn sync(view: &StatusView, sync: &SyncView, now: UnixMillis) -> pb::S
         // the leader fills it in
         pending_table_commands: 0,
         sweeps,
+        missing_columns: sync.missing_columns.iter().take(MAX_TABLES).map(Into::into).collect(),
         running_cascade: cascade.map(|cascade| pb::RunningCascade {
             table: cascade.table.to_string(),
             rows: to_i64(cascade.n_rows),

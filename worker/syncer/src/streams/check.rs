@@ -8,6 +8,8 @@
 //! *ancestors* are its direct and indirect parents by foreign keys. `is_child` means that cascades
 //! reach the table, so that it may also have missing or extra rows.
 
+pub(super) mod missing_columns;
+
 use std::{collections::BTreeSet, sync::Arc};
 
 use dm_fence::{SequenceNumber, departure::State};

@@ -18,6 +18,7 @@ use dm_model::{
 use dm_replication::{
     coordinator::{Coordinator, CopyWait},
     engine::Status,
+    table_copy::Error,
     table_stream::{TableState, TableStream},
 };
 use dm_runtime::clock;
@@ -120,10 +121,11 @@ impl SuspendedTables<'_> {
     fn describe_checks(&self, main: &Status) -> impl Iterator<Item = DetachedTable> {
         self.core.open_checks().map(|(table, since, error)| {
             let cause = if self.core.ancestors(table).is_empty() {
-                "the target has computed values for an ALTER TABLE, or the binlog may lack changes"
+                "the target has computed values for an ALTER TABLE or has got a column late, or \
+                 the binlog may lack changes"
             } else {
                 "a cascade was not replayed, or the target has computed values for an ALTER \
-                 TABLE, or the binlog may lack changes"
+                 TABLE or has got a column late, or the binlog may lack changes"
             };
             let next = match error {
                 None => "it is compared with its source when replication has caught up".to_owned(),
@@ -266,7 +268,9 @@ impl SuspendedTables<'_> {
                 (DetachedState::Suspended, reason, command("resume"))
             }
             TableState::Refused(report) => {
-                let verb = if row.is_withheld() { "copy" } else { "resume" };
+                // After a failed repair, `table resume` would accept the wrong values.
+                let needs_copy = row.is_withheld() || report.code == Error::NO_REPAIR;
+                let verb = if needs_copy { "copy" } else { "resume" };
                 (DetachedState::Suspended, report.to_string(), command(verb))
             }
             TableState::Copy { .. } => self.explain_copy(&row.table, command("copy")),

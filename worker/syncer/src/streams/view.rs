@@ -150,6 +150,7 @@ impl Streams {
             )
         });
 
+        let missing_columns = self.missing_columns.reports(&self.core, &self.rounds);
         let lacks_change_buffering = self.ownership.takeover.facts.lacks_change_buffering;
         let is_row_by_row = self.ownership.config.sync.row_by_row;
         let round_error = self.rounds.first_copy_error();
@@ -180,6 +181,7 @@ impl Streams {
                 sync.lacks_change_buffering = lacks_change_buffering;
                 sync.is_row_by_row = is_row_by_row;
                 sync.cascade = cascade;
+                sync.missing_columns = missing_columns;
 
                 // While a table is detached, the main stream's backlog does not say when the
                 // subtask will be in sync.

@@ -13,9 +13,9 @@ use dm_ddl::{Piece, StatementKind};
 use dm_model::{TableName, UnixMillis};
 use dm_row::cascade::HeldRows;
 use dm_rules::online_ddl::TableKind;
-use dm_schema::{changed_tables::changed_tables, table_defs::Runs};
+use dm_schema::changed_tables::changed_tables;
 
-use super::{DdlPipeline, parse::DdlEvent};
+use super::{DdlPipeline, execute::Runs, parse::DdlEvent};
 use crate::{
     apply::batch::Metadata,
     engine::{Error, RunError, read::Work},

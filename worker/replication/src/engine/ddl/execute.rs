@@ -23,7 +23,7 @@ use std::{
 use dm_ddl::statement::TableRole;
 use dm_fence::{Existence, Restart, SequenceNumber};
 use dm_model::{TableName, UnixMillis};
-use dm_schema::{StoredTableDef, changed_tables::FreedNames, is_schema, table_defs::Runs};
+use dm_schema::{StoredTableDef, changed_tables::FreedNames, is_schema};
 
 use super::{
     dependencies::{resources, scope_after, scope_before},
@@ -54,6 +54,14 @@ pub(super) struct PlannedDdl<'a> {
     /// The tables that are suspended after it: shards that wait for the lock, and tables tied to
     /// them by foreign keys.
     pub(super) leaving: BTreeSet<TableName>,
+}
+
+/// What runs in the target for a DDL of the source.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Runs {
+    AsInSource,
+    /// An operator's replacement statements, or nothing if the DDL is skipped.
+    Overridden,
 }
 
 /// The execute stage.
@@ -422,8 +430,12 @@ impl DdlExecutor<'_> {
                 gone.push(from);
             }
 
+            let left_out = match runs {
+                Runs::AsInSource => Vec::new(),
+                Runs::Overridden => plan.provided_columns.lacking(piece),
+            };
             let mut changed =
-                self.schemas.table_defs.follow(piece, &freed, &gone, transaction, runs);
+                self.schemas.table_defs.follow(piece, &freed, &gone, transaction, &left_out);
 
             for (role, table) in piece.tables() {
                 self.schemas.catalog.source_changed(&table);

@@ -38,6 +38,7 @@ pub use self::merged::{MergedStep, merged_steps};
 use super::{
     existing::Existing,
     parse::{DdlEvent, Text},
+    provided_columns::ProvidedColumns,
 };
 use crate::{
     engine::{Config, Error, read::Part},
@@ -69,6 +70,8 @@ pub(super) struct DdlPlan {
     pub(super) first_shards: Vec<TableName>,
     /// The tables whose DROP is omitted because the task never had them.
     pub(super) spared: Vec<TableName>,
+    /// If an operator has skipped or replaced the DDL: its new columns that the target has anyway.
+    pub(super) provided_columns: ProvidedColumns,
 }
 
 /// A shard's routed statements, and its definition before and after them. `before` is `None` for a

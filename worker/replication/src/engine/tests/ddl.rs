@@ -104,8 +104,8 @@ fn a_skipped_ddl_still_changes_the_definition_of_later_rows() {
         report 0
         applier 0 idle low_watermark 0 at 4, 0 definitions
         applier 0 ddl 1.0 `CREATE TABLE IF NOT EXISTS `s`.`u` (id INT NOT NULL, PRIMARY KEY (id))` done [1] definitions [`s`.`u`]
-        applier 0 skip ddl 2
         read target `s`.`u`
+        applier 0 skip ddl 2
         applier 0 run transactions 3 above 2 at 228: +["1", "NULL"]
         applier 0 idle low_watermark 3 at 367, 0 definitions
         report 3

@@ -107,6 +107,12 @@ pub(super) fn altered(
         );
     }
 
+    // A new definition does not give the target the values that it has missed.
+    for Slot { column, was } in &mut slots {
+        let old = was.as_deref().and_then(|name| before.column(name));
+        column.left_out |= old.is_some_and(|(_, old)| old.left_out);
+    }
+
     check(before, &slots, changes)?;
 
     Ok(slots)
