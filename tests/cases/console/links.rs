@@ -20,7 +20,7 @@ async fn every_link_leads_to_a_page_and_its_anchor() -> Result<()> {
     it.cluster.dmctl().run(&["pause-task", "nobody"]).await?;
 
     let pages = crawl(&it.client).await?;
-    for path in TABS.map(tab).iter().skip(1) {
+    for path in &["shards", "differences", "timeline", "cutover"].map(tab) {
         ensure!(pages.contains_key(path), "no link leads to {path}");
     }
     for page in ["reference/error-codes.md", "verify/haproxy-traffic.sh"] {
