@@ -32,6 +32,7 @@ use dm_subtask::{
     ownership::Ownership,
 };
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 /// How many target ownerships in a row may be lost before the subtask pauses with the error.
@@ -114,14 +115,16 @@ async fn run_ownership(
     let db = &resolved.config.target;
     let begun = Instant::now();
     let connector = Connector::new(db, Purpose::Applier);
-    let heartbeat = tokio::select! {
-        biased;
-        () = stop.requested() => return Ok(UnitEnd::Drained),
-        heartbeat = Heartbeat::start(&connector) => heartbeat?,
-    };
+    let has_heartbeat = CancellationToken::new();
 
     let stop = &Stop { drain: stop.drain.clone(), kill: stop.kill.child_token() };
     let mut silence = Box::pin(async {
+        let heartbeat = match Heartbeat::start(&connector).await {
+            Ok(heartbeat) => heartbeat,
+            Err(refusal) => return refusal.into(),
+        };
+        has_heartbeat.cancel();
+
         let seconds = heartbeat.silence().await.as_secs();
         stop.kill.cancel();
         let message =
@@ -131,7 +134,8 @@ async fn run_ownership(
 
     let (validator, inbox) = dm_validator::Handle::new();
     let begin = Box::pin(async {
-        let mut ownership = Ownership::begin(context, resolved, validator).await?;
+        let is_watched = has_heartbeat.cancelled();
+        let mut ownership = Ownership::begin(context, resolved, validator, is_watched).await?;
         stored_rules::reconcile(&mut ownership, resolved).await.map(|()| ownership)
     });
     let ownership = tokio::select! {
@@ -208,7 +212,7 @@ async fn run_units(
         }
     }
 
-    ownership.context.start_slot.end();
+    ownership.end_start();
     Box::pin(dm_subtask::ownership::tool_tables::check_copy(&ownership)).await?;
 
     Ok(Box::pin(validation::compare_copy(&ownership, stop)).await)

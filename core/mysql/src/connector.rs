@@ -22,6 +22,7 @@ pub mod packet_buffers;
 pub mod password;
 pub mod server_watch;
 pub mod session_setup;
+pub mod spares;
 pub mod witness;
 
 use std::{
@@ -32,16 +33,14 @@ use std::{
 
 use dm_config::db::{DbConfig, TlsConfig};
 use dm_model::{error::Retry, server::galera::Node};
-use mysql_async::{
-    ClientIdentity, Conn, DriverError, Opts, OptsBuilder, SslOpts, prelude::Queryable,
-};
+use mysql_async::{ClientIdentity, Conn, DriverError, Opts, OptsBuilder, SslOpts};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::task::AbortHandle;
 
 use self::session_setup::{ForeignKeyChecks, Purpose};
 use crate::{
-    Error, Product, Result, ServerFacts, error_number, facts,
-    query::{pipeline, typed},
+    Error, Product, Reader, Result, ServerFacts, error_number, facts,
+    query::{pipeline, reader::Link, typed},
     tls,
     wire::{self, handshake},
 };
@@ -54,7 +53,7 @@ pub struct Connector {
     inner: Arc<Inner>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Inner {
     opts: Opts,
     config: DbConfig,
@@ -63,6 +62,12 @@ struct Inner {
     connect_timeout: Duration,
     /// See [`Connector::after_reading`].
     node: Option<Node>,
+    /// The connector was created for writing. Only a target has to accept several statements in a
+    /// packet; a proxy in front of a source may not.
+    is_target: bool,
+    /// The connections are only pinged, whatever their purpose is.
+    is_for_pings: bool,
+    spares: Option<Arc<spares::Pool>>,
 }
 
 /// How the library reaches the server.
@@ -99,6 +104,9 @@ impl Connector {
                 foreign_keys: ForeignKeyChecks::Unchecked,
                 connect_timeout: Self::CONNECT_TIMEOUT,
                 node: None,
+                is_target: purpose.writes(),
+                is_for_pings: false,
+                spares: None,
             }),
         }
     }
@@ -122,7 +130,7 @@ impl Connector {
     pub fn with_max_packet(&self, n_bytes: usize) -> Self {
         let opts =
             OptsBuilder::from_opts(self.inner.opts.clone()).max_allowed_packet(Some(n_bytes));
-        self.changed(|inner| inner.opts = opts.into())
+        self.changed(|inner| (inner.opts, inner.spares) = (opts.into(), None))
     }
 
     /// For a caller that has GTIDs of the Galera node `node`. Each connection then fails if it
@@ -230,6 +238,7 @@ impl Connector {
         });
         let unreadable = std::io::Error::other("the server's answer to the login cannot be read");
         let (mut conn, proxy) = connected.await.map_err(|_| failed(unreadable.into()))??;
+        self.inner.spares.iter().for_each(|pool| pool.on_login());
 
         let (version, comment): (String, Option<String>) =
             typed::one(&mut conn, "SELECT VERSION(), @@version_comment").await.map_err(failed)?;
@@ -237,7 +246,8 @@ impl Connector {
         self.set_up(&mut conn, product).await?;
 
         if product == Product::MariaDb && !self.inner.config.accept_invoker_functions {
-            Box::pin(invoker_functions::check(&mut conn, &self.inner.config)).await?;
+            Box::pin(invoker_functions::check(&mut self.link(&mut conn), &self.inner.config))
+                .await?;
         }
 
         if self.inner.node.is_some() {
@@ -272,14 +282,7 @@ impl Connector {
             tolerated.resize(requests.len(), errors);
         }
 
-        // Only a target has to accept several statements in a packet; a proxy in front of a source
-        // may not.
-        let n_at_once = if matches!(purpose, Purpose::Applier | Purpose::TargetWrite) {
-            requests.len()
-        } else {
-            1
-        };
-
+        let n_at_once = if self.is_target() { requests.len() } else { 1 };
         for (requests, tolerated) in requests.chunks(n_at_once).zip(tolerated.chunks(n_at_once)) {
             let replies =
                 pipeline::run(conn, requests).await.map_err(Error::execute(&requests[0][0]))?;
@@ -294,24 +297,24 @@ impl Connector {
         Ok(())
     }
 
+    fn is_target(&self) -> bool {
+        self.inner.is_target || self.inner.purpose.writes()
+    }
+
+    fn link<'a>(&self, conn: &'a mut Conn) -> Link<'a> {
+        if self.is_target() { Link::Target(conn) } else { Link::Other(conn) }
+    }
+
     fn changed(&self, change: impl FnOnce(&mut Inner)) -> Self {
-        let inner = &*self.inner;
-        let mut changed = Inner {
-            opts: inner.opts.clone(),
-            config: inner.config.clone(),
-            purpose: inner.purpose,
-            foreign_keys: inner.foreign_keys,
-            connect_timeout: inner.connect_timeout,
-            node: inner.node.clone(),
-        };
+        let mut changed = Inner::clone(&self.inner);
         change(&mut changed);
         Self { inner: Arc::new(changed) }
     }
 }
 
 /// Executes a SET. Returns false if the server does not know the variable.
-pub async fn set_if_known(conn: &mut Conn, sql: &str) -> Result<bool> {
-    match conn.query_drop(sql).await {
+pub async fn set_if_known(conn: &mut impl Reader, sql: &str) -> Result<bool> {
+    match typed::execute(conn, sql).await {
         Ok(()) => Ok(true),
         Err(error) if error_number::number(&error) == Some(UNKNOWN_VARIABLE) => Ok(false),
         Err(error) => Err(Error::execute(sql)(error)),
@@ -423,19 +426,24 @@ async fn log_in(
         }
     };
 
-    if needs_proxy || !login.suits_library {
-        let (conn, proxy) = wire::proxy::connect(login, opts, silence).await?;
-        return Ok((conn, Some(proxy)));
-    }
-
-    // The library handles this method, so it opens the connection itself, now and from now on.
+    // The library handles this method, so it opens the connections itself from now on.
     let learned = match login.is_encrypted {
         true => Learned::Encrypted,
         false => Learned::Unencrypted { at: Instant::now() },
     };
-    library_accounts().insert(account, learned);
-    let opts = learned.opts(&config, &opts).unwrap_or(opts);
+    if login.suits_library {
+        library_accounts().insert(account, learned);
+    }
 
+    // The proxy costs CPU time for each packet, so a connection for many rows is worth another
+    // login.
+    let carries_rows = inner.purpose != Purpose::Check && !inner.is_for_pings;
+    if needs_proxy || !login.suits_library || !carries_rows {
+        let (conn, proxy) = wire::proxy::connect(login, opts, silence).await?;
+        return Ok((conn, Some(proxy)));
+    }
+
+    let opts = learned.opts(&config, &opts).unwrap_or(opts);
     login.quit().await;
     Ok((Conn::new(opts).await?, None))
 }
@@ -456,7 +464,7 @@ fn ssl_opts(tls: &TlsConfig) -> SslOpts {
     }
 
     if let Some(ca) = &tls.ca_pem {
-        ssl = ssl.with_root_certs(vec![ca.clone().into()]).with_disable_built_in_roots(true);
+        ssl = ssl.with_root_certs(vec![ca.to_vec().into()]).with_disable_built_in_roots(true);
     }
 
     if let (Some(cert), Some(key)) = (&tls.cert_pem, &tls.key_pem) {

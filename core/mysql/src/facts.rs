@@ -4,27 +4,23 @@ pub use dm_model::{
     Product,
     server::{ServerFacts, ServerIdentity},
 };
-use mysql_async::Conn;
 
-use crate::{Error, Result, query::typed};
+use crate::{Error, Reader, Result, batch, query::typed};
 
 /// Asks the server. Three short queries.
-pub async fn facts(conn: &mut Conn) -> Result<ServerFacts> {
-    const DOING: &str = "read the server's variables";
+pub async fn facts(conn: &mut impl Reader) -> Result<ServerFacts> {
+    const SESSION: &str = "SELECT VERSION(), CONNECTION_ID(), UNIX_TIMESTAMP()";
 
-    let (version, connection_id, now): (String, u64, i64) =
-        typed::one(conn, "SELECT VERSION(), CONNECTION_ID(), UNIX_TIMESTAMP()")
-            .await
-            .map_err(Error::query(DOING))?;
     let names: Vec<String> = ServerFacts::variables().map(|name| format!("'{name}'")).collect();
     let sql = format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ({})", names.join(","));
-    let variables: Vec<(String, Option<String>)> =
-        typed::rows(conn, &sql).await.map_err(Error::query(DOING))?;
+    let ((version, connection_id, now), variables, uptime) = batch!(conn =>
+        typed::one::<(String, u64, i64)>(conn, SESSION),
+        typed::rows::<(String, Option<String>)>(conn, &sql),
+        // Old versions of TiDB have no row for it (TiDB bug 8842).
+        typed::first::<(String, String)>(conn, "SHOW GLOBAL STATUS LIKE 'Uptime'"),
+    )
+    .map_err(Error::query("read the server's variables"))?;
 
-    // Old versions of TiDB have no row for it (TiDB bug 8842).
-    let uptime: Option<(String, String)> = typed::first(conn, "SHOW GLOBAL STATUS LIKE 'Uptime'")
-        .await
-        .map_err(Error::query(DOING))?;
     let uptime = uptime.and_then(|(_, seconds)| seconds.parse::<i64>().ok());
     let variables = variables
         .into_iter()

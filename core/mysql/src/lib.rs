@@ -27,13 +27,18 @@ pub use catalog::{
     selected_schemas::SelectedSchemas,
 };
 pub use connector::{
-    Connector, addresses, liveness, packet_buffers, password, session_setup, session_setup::Purpose,
+    Connector, addresses, liveness, packet_buffers, password, session_setup,
+    session_setup::Purpose,
+    spares::{Borrowed, Spares},
 };
 pub use error::{Error, redact, workaround};
 pub use error_number::retry;
 pub use facts::{Product, ServerFacts, ServerIdentity, facts};
 pub use query::{
-    large_rows::LargeRows, packet, pipeline, script, single_statement,
+    large_rows::LargeRows,
+    packet, pipeline,
+    reader::{Packets, Reader},
+    script, single_statement,
     single_statement::SingleStatement,
 };
 pub use source::{binlog_gap, blockers, consequences, gtid_check, replica, time_zone, xa};

@@ -1,8 +1,6 @@
 //! The tidb-servers of a cluster. These queries need no privilege, and ask no other tidb-server.
 
-use mysql_async::Conn;
-
-use crate::{Error, Result, query::typed};
+use crate::{Error, Reader, Result, query::typed};
 
 /// A row of `information_schema.tidb_servers_info`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,7 +19,7 @@ pub struct TidbServer {
 ///
 /// # Errors
 /// The query fails.
-pub async fn list(conn: &mut Conn) -> Result<Vec<TidbServer>> {
+pub async fn list(conn: &mut impl Reader) -> Result<Vec<TidbServer>> {
     let sql = "SELECT ddl_id, ip, port, status_port FROM information_schema.tidb_servers_info";
     let rows = typed::rows(conn, sql).await.map_err(Error::query("list the tidb-servers"))?;
 
@@ -33,7 +31,7 @@ pub async fn list(conn: &mut Conn) -> Result<Vec<TidbServer>> {
 ///
 /// # Errors
 /// The query fails.
-pub async fn own_id(conn: &mut Conn) -> Result<Option<String>> {
+pub async fn own_id(conn: &mut impl Reader) -> Result<Option<String>> {
     let row: Option<(String, String)> = typed::first(conn, "SHOW GLOBAL STATUS LIKE 'server_id'")
         .await
         .map_err(Error::query("identify the tidb-server"))?;

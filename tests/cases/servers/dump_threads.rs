@@ -18,7 +18,7 @@ async fn stream(server: &Server, server_id: u32, silence: Duration) -> Result<Ev
     let end = schema::binlog_status(&mut conn, &facts).await?.unwrap_or_default().position;
     let mut replica =
         Connector::new(&server.config(), Purpose::Replication).replica(silence).await?;
-    replica.prepare_mariadb(None).await?;
+    replica.prepare_mariadb(None);
 
     let mut events = replica
         .dump(server_id, &DumpStart::Position { file: end.file, offset: end.offset })

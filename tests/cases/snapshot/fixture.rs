@@ -95,8 +95,8 @@ impl Fixture {
             epoch: Epoch(epoch),
             desired_stage: Stage::Running,
             desired_revision: 1,
-            task_yaml,
-            source_yaml,
+            task_yaml: task_yaml.into(),
+            source_yaml: source_yaml.into(),
             peer_source_yamls: Default::default(),
             created: 1,
             start_time: None,
@@ -126,7 +126,7 @@ impl Fixture {
     /// Takes the target over and starts the copy in the background.
     pub(crate) async fn begin(&self, epoch: u64) -> Result<Run> {
         let (context, resolved) = self.context(epoch)?;
-        let mut ownership = Ownership::begin(&context, &resolved, Default::default())
+        let mut ownership = Ownership::begin(&context, &resolved, Default::default(), async {})
             .await
             .map_err(|leave| anyhow::anyhow!("{leave:?}"))?;
 

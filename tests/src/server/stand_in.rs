@@ -77,10 +77,19 @@ impl Answer {
 
 #[derive(Debug, Default)]
 struct Script {
-    /// By the beginning of a statement: what MySQL gets instead, and how many more times.
-    rules: BTreeMap<String, (String, usize)>,
+    /// By the beginning of a statement.
+    rules: BTreeMap<String, Rule>,
     /// The clients' packets, each behind a semicolon.
     received: String,
+}
+
+#[derive(Debug)]
+struct Rule {
+    /// What MySQL gets.
+    instead: String,
+    /// Otherwise the statement ends at the next semicolon.
+    ends_packet: bool,
+    n_left: usize,
 }
 
 /// See the module. It ends when it is dropped.
@@ -131,15 +140,17 @@ impl StandIn {
         Ok(())
     }
 
-    /// The next `n_times` statements that begin with `start` get this answer, and the rest of their
-    /// packet is dropped.
+    /// The next `n_times` statements that begin with `start` get this answer. After an error or a
+    /// DDL, the rest of their packet is dropped.
     pub fn answer(&self, start: &str, answer: &Answer, n_times: usize) {
         // A DDL commits the open transaction first.
         let commit = if start == Self::DDL { "COMMIT;" } else { "" };
-        self.script
-            .lock()
-            .rules
-            .insert(format!(";{start}"), (format!("{commit}{}", answer.sql()), n_times));
+        let rule = Rule {
+            instead: format!("{commit}{}", answer.sql()),
+            ends_packet: start == Self::DDL || matches!(answer, Answer::Error(..)),
+            n_left: n_times,
+        };
+        self.script.lock().rules.insert(format!(";{start}"), rule);
     }
 
     /// How many statements that begin with `start` the clients have sent.
@@ -183,12 +194,24 @@ fn rewritten(script: &Mutex<Script>, packet: &[u8]) -> Option<Vec<u8>> {
     let mut script = script.lock();
     script.received.push_str(&sql);
 
-    let mut active = script.rules.iter_mut().filter(|(_, (_, n_left))| *n_left > 0);
-    let (at, (instead, n_left)) =
-        active.find_map(|(start, rule)| Some((sql.find(start.as_str())?, rule)))?;
-    *n_left -= 1;
+    let mut replaced = String::new();
+    let mut rest = sql.as_str();
+    loop {
+        let active = script.rules.iter_mut().filter(|(_, rule)| rule.n_left > 0);
+        let found = active.filter_map(|(start, rule)| Some((rest.find(start.as_str())?, rule)));
+        let Some((at, rule)) = found.min_by_key(|(at, _)| *at) else { break };
+        rule.n_left -= 1;
 
-    let sql = format!("{}{instead}", &sql[1..=at]);
+        replaced.push_str(&rest[..=at]);
+        replaced.push_str(&rule.instead);
+        let statement = &rest[at + 1..];
+        rest = match statement.find(';') {
+            Some(end) if !rule.ends_packet => &statement[end..],
+            Some(_) | None => "",
+        };
+    }
+
+    let sql = format!("{}{rest}", replaced.strip_prefix(';')?);
     let [low, middle, high, ..] = (sql.len() + 1).to_le_bytes();
     Some([&[low, middle, high, 0, COM_QUERY], sql.as_bytes()].concat())
 }

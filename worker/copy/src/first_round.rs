@@ -17,6 +17,7 @@ use dm_model::{
     Stage, UnitKind,
     error::{Report, Retry},
 };
+use dm_mysql::{Purpose, batch};
 use dm_store::fence::{outcome::OWNERSHIP_ENDED, table_stream, task_fact, task_fact::Fact};
 use dm_subtask::{
     end::{EarlyEnd, Stop, UnitEnd},
@@ -24,7 +25,7 @@ use dm_subtask::{
     status::{LoadView, UnitView},
     target::writer::WriteRefusal,
 };
-use futures::future::BoxFuture;
+use futures::{TryFutureExt as _, future::BoxFuture};
 use mysql_async::Conn;
 use tracing::{info, warn};
 
@@ -72,7 +73,7 @@ impl Copier {
 
 impl Round<'_> {
     async fn run_first(&mut self) -> Result<FullCopy, EarlyEnd> {
-        let Ownership { config, takeover, context, .. } = self.ownership;
+        let Ownership { config, takeover, context, target, .. } = self.ownership;
         let resume = &takeover.taken.resume;
 
         if !self.options.ignored.is_empty() {
@@ -80,15 +81,22 @@ impl Round<'_> {
             warn!(options, "extra-args that only concern files are ignored: the copy writes none");
         }
 
-        let mut conn = self.target_conn().await?;
-        self.load_stored(&mut conn).await?;
+        let connector = target.connector().for_purpose(Purpose::Check);
+        let mut borrowed = connector.borrow().await.map_err(Error::from)?;
+        let conn = &mut borrowed;
+        let indexes = &self.copier.indexes;
+        let ((), handover, ()) = batch!(conn =>
+            self.load_stored(conn),
+            task_fact::handover(conn, target).err_into(),
+            indexes.load(conn, takeover),
+        )?;
 
         // The copy is *fresh* if this owner has something left to do: rows, or deferred indexes.
-        let is_fresh = resume.location.is_empty() || self.has_rows_left(&mut conn).await?;
-        Box::pin(self.discard_dm_load(&mut conn)).await?;
-        self.load_deferred_indexes(&mut conn).await?;
+        let is_fresh = resume.location.is_empty() || self.has_rows_left(conn).await?;
+        Box::pin(self.discard_dm_load(conn, handover)).await?;
+        self.claim_deferred_indexes()?;
 
-        let _closed = conn.disconnect().await;
+        borrowed.give_back().await;
         show_duplicates(&context.cell, &self.copier.chunk_map);
 
         let is_fresh = is_fresh || !self.copier.indexes.tables().is_empty();
@@ -98,7 +106,7 @@ impl Round<'_> {
             return Ok(FullCopy { location: resume.location.clone(), is_fresh, is_running: false });
         }
 
-        context.start_slot.end();
+        self.ownership.end_start();
         context.cell.announce(|view| {
             (view.stage, view.unit) = (Stage::Running, Some(UnitKind::Load));
             view.unit_view = UnitView::Load(LoadView::default());

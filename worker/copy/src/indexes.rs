@@ -36,13 +36,11 @@ const POLL: Duration = Duration::from_millis(200);
 
 impl Round<'_> {
     /// Reads the deferred indexes of earlier runs.
-    pub(super) async fn load_deferred_indexes(&self, conn: &mut Conn) -> Result<(), Error> {
-        let takeover = &self.ownership.takeover;
-        if takeover.facts.is_tidb {
+    pub(super) fn claim_deferred_indexes(&self) -> Result<(), Error> {
+        if self.ownership.takeover.facts.is_tidb {
             return Ok(());
         }
 
-        self.copier.indexes.load(conn, &takeover.taken.intents).await?;
         for (target, shards) in self.shards_by_target()? {
             self.copier.indexes.claim(&target, &shards);
         }

@@ -47,7 +47,7 @@ use dm_model::{
     TableName,
     error::{Report, Retry},
 };
-use dm_mysql::Purpose;
+use dm_mysql::{Purpose, Reader, batch};
 use dm_store::fence::{
     SqlWrite, chunk,
     copy_incident::{self, Incidents},
@@ -297,11 +297,17 @@ impl<'a> Round<'a> {
 
     /// Loads the chunks, the incidents, and the newest stored definition of each table that has
     /// chunks.
-    async fn load_stored(&mut self, conn: &mut Conn) -> Result<(), Error> {
+    async fn load_stored(&mut self, conn: &mut impl Reader) -> Result<(), Error> {
         let target = &self.ownership.target;
-        let chunk_map = ChunkMap::new(chunk::load(conn, target).await?);
+        let (chunks, table_defs, incidents) = batch!(conn =>
+            chunk::load(conn, target),
+            table_def::load(conn, target),
+            copy_incident::load(conn, target),
+        )?;
+
+        let chunk_map = ChunkMap::new(chunks);
         let mut newest = BTreeMap::new();
-        for row in table_def::load(conn, target).await? {
+        for row in table_defs {
             self.prefilled.extend(
                 row.copied.as_ref().filter(|it| !it.target_was_empty).map(|_| row.table.clone()),
             );
@@ -323,7 +329,7 @@ impl<'a> Round<'a> {
         self.dropped = chunk_map.unfinished().filter(is_dropped).cloned().collect();
 
         if !chunk_map.is_empty() {
-            self.incidents = copy_incident::load(conn, target).await?;
+            self.incidents = incidents;
         }
 
         *self.chunk_map() = chunk_map;

@@ -10,10 +10,10 @@ use dm_model::{
     error::{Class, Code, Level, Report, Retry, Scope},
     shell_word,
 };
-use dm_mysql::Purpose;
+use dm_mysql::{Purpose, batch};
 use dm_projection::rule::check_update;
 use dm_store::{
-    fence::{task_fact, task_fact::Fact},
+    fence::{selection, task_fact, task_fact::Fact},
     task_rules,
 };
 use dm_subtask::{
@@ -44,19 +44,30 @@ pub(super) async fn reconcile(
     ownership: &mut Ownership,
     resolved: &ResolvedSubtask,
 ) -> Result<(), EarlyEnd> {
-    let mut conn = ownership.target.connector().for_purpose(Purpose::TargetWrite).connect().await?;
-    dm_subtask::selection::recall_removed_sources(&mut conn, ownership).await?;
+    let Ownership { target, config, .. } = &*ownership;
+    let mut borrowed = target.connector().for_purpose(Purpose::Check).borrow().await?;
+    let conn = &mut borrowed;
+    let (selections, of_source, of_task, ignored_columns, real_tables, node) = batch!(conn =>
+        selection::load_of_task(conn, target),
+        task_rules::load(conn, target, ConfigFile::Source),
+        task_rules::load(conn, target, ConfigFile::Task),
+        task_fact::ignored_columns(conn, target),
+        task_fact::real_tables(conn, config),
+        task_fact::galera_node(conn, config),
+    )?;
+
+    if selections.values().any(|selection| selection.is_shard) {
+        Box::pin(dm_subtask::selection::recall_removed_sources(conn, ownership)).await?;
+    }
 
     let target = &ownership.target;
     let issuer = &ownership.context.assignment.issuer;
 
-    for (file, rules, submitted_at) in [
-        (ConfigFile::Source, &resolved.source_rules, issuer.source_submitted_at),
-        (ConfigFile::Task, &resolved.task_rules, issuer.task_submitted_at),
+    for (file, rules, submitted_at, stored) in [
+        (ConfigFile::Source, &resolved.source_rules, issuer.source_submitted_at, of_source),
+        (ConfigFile::Task, &resolved.task_rules, issuer.task_submitted_at, of_task),
     ] {
         let assigned = SubmittedRules { rules: rules.clone(), submitted_at };
-        let stored = task_rules::load(&mut conn, target, file).await?;
-
         if let Some(stored) = &stored {
             let differences = assigned.outdated_by(stored);
             if !differences.is_empty() {
@@ -65,14 +76,15 @@ pub(super) async fn reconcile(
         }
 
         if stored.as_ref() != Some(&assigned) {
-            task_rules::advance(&mut conn, target, file, &assigned).await?;
+            let mut writer = target.connector().for_purpose(Purpose::TargetWrite).borrow().await?;
+            task_rules::advance(&mut writer, target, file, &assigned).await?;
+            writer.give_back().await;
         }
     }
 
-    let ignored_columns = task_fact::ignored_columns(&mut conn, target).await?;
-    Box::pin(dm_subtask::ownership::tool_tables::recall(&mut conn, ownership)).await?;
-    let node = Box::pin(dm_subtask::ownership::galera::bind(&mut conn, ownership)).await?;
-    let _closed = conn.disconnect().await;
+    Box::pin(dm_subtask::ownership::tool_tables::recall(conn, ownership, real_tables)).await?;
+    let node = Box::pin(dm_subtask::ownership::galera::bind(conn, ownership, node)).await?;
+    borrowed.give_back().await;
 
     if let Some(fact) = node {
         store(ownership, &fact).await?;

@@ -8,6 +8,7 @@ mod cutover;
 pub mod errant;
 pub mod galera;
 pub mod loaded_dump;
+mod start_connections;
 pub mod tool_tables;
 
 use std::{
@@ -20,10 +21,10 @@ use dm_config::{SubtaskConfig, db::DbConfig, subtask::Rules};
 use dm_feed::Source;
 use dm_fence::{ProgressRow, Slicing, StreamId};
 use dm_model::{
-    ExponentialBackoff, Location,
-    error::{Chain, Report, Retry},
+    ExponentialBackoff, Flavor, Location,
+    error::{Chain, Retry},
 };
-use dm_mysql::{Connector, Purpose, capabilities, facts};
+use dm_mysql::{Purpose, batch, capabilities};
 use dm_rules::{OtherSources, online_ddl::OnlineDdl};
 use dm_runtime::shared::Answers;
 use dm_store::fence::{
@@ -31,9 +32,11 @@ use dm_store::fence::{
     task_fact,
 };
 use dm_translate::{Capabilities, Translator, encryption::Unencrypted};
+use futures::{TryFutureExt as _, future::BoxFuture};
+use tokio::sync::watch;
 use tracing::{debug, info};
 
-use self::{errant::ErrantGtids, loaded_dump::Markers};
+use self::{errant::ErrantGtids, loaded_dump::Markers, start_connections::StartConnections};
 use crate::{
     config::{ResolvedSubtask, checks_foreign_keys, n_appliers},
     context::UnitContext,
@@ -65,6 +68,7 @@ pub struct Ownership {
     pub copy: Option<FullCopy>,
     pub validator: dm_validator::Handle,
     pub errant: ErrantGtids,
+    connections: StartConnections,
 }
 
 /// What replication and validation have to know of the full copy.
@@ -81,50 +85,41 @@ pub struct FullCopy {
 
 impl Ownership {
     /// Connects to both sides and takes the target over. It waits for a start slot, and as long as
-    /// an earlier owner holds its locks.
+    /// an earlier owner holds its locks. No connection to the target is opened before
+    /// `is_target_watched` is ready.
     pub async fn begin(
         context: &UnitContext,
         resolved: &ResolvedSubtask,
         validator: dm_validator::Handle,
+        is_target_watched: impl Future<Output = ()> + Send,
     ) -> Result<Self, EarlyEnd> {
         let config = &resolved.config;
         let begun = Instant::now();
-        let source =
-            Source::connect(config, &context.cluster_id, context.cell.relay().clone()).await?;
-        let target = Connector::new(&config.target, Purpose::Applier);
-        let counts = Arc::clone(context.cell.metrics());
+        let connections = StartConnections::new(resolved);
 
-        let target = FenceTarget::new(
-            &target,
-            config.meta_schema.clone(),
-            context.id.clone(),
-            context.cluster_id.clone(),
-            context.assignment.epoch,
-            instance_uuid(),
-            source.flavor,
-        );
-        let target = target.issued_by(&context.assignment.issuer.raft_group);
-        let target = Arc::new(target.on_lost_commit(move |outcome| counts.lost_commit(outcome)));
-        let options = TakeoverOptions {
-            n_appliers: n_appliers(config),
-            slicing: Slicing::FIRST,
-            from_foreign_cluster: context.assignment.take_over,
-            contents: RowColumns::Trusted,
+        let flavor = watch::Sender::new(None);
+        let on_flavor = |found| {
+            flavor.send_replace(Some(found));
         };
+        let source = Box::pin(Source::connect_with(
+            connections.source.clone(),
+            config,
+            &context.cluster_id,
+            context.cell.relay().clone(),
+            &on_flavor,
+        ));
 
-        // The source has answered already, so a start whose source is unreachable never holds a
-        // start slot.
-        let steps = Box::pin(async {
-            let (supported, markers) = inspect_target(&target, config, context, begun).await?;
-            let since = Instant::now();
-            let takeover = take_over(&target, options).await?;
-            context.cell.metrics().taken_over(since.elapsed(), takeover.taken.n_killed);
-            markers.renew(&target, takeover.facts.run().uuid, &context.cell).await?;
-            Ok::<_, EarlyEnd>((supported, takeover))
+        // The takeover waits for the source's first answer, so a start whose source is unreachable
+        // never holds a start slot.
+        let takeover = Box::pin(async {
+            is_target_watched.await;
+            connections.prepare_target().await?;
+            let flavor = when_known(&flavor).await;
+            take_target(context, config, &connections, flavor, begun).await
         });
 
-        let address = format!("{}:{}", config.target.host, config.target.port);
-        let (supported, mut takeover) = context.start_slot.begin(&address, steps).await?;
+        let (source, (target, supported, mut takeover)) =
+            futures::try_join!(source.err_into::<EarlyEnd>(), takeover)?;
         let translator = Translator::new(
             Capabilities::clone(&source.capabilities),
             supported,
@@ -173,7 +168,15 @@ impl Ownership {
             copy: None,
             errant: ErrantGtids::default(),
             validator,
+            connections,
         })
+    }
+
+    /// Lets the next start of this worker begin, and closes the connections that only the start has
+    /// needed. It may be called again.
+    pub fn end_start(&self) {
+        self.context.start_slot.end();
+        self.connections.close();
     }
 
     /// Whether replication has to change child rows itself: the source does not log what its
@@ -202,81 +205,126 @@ impl Ownership {
     }
 }
 
-/// What is read from the target before a takeover changes it.
-struct Inspection {
-    cutover_refusal: Option<Report>,
-    /// The appliers of the main stream that have a progress row.
-    present: Vec<u16>,
-    /// How many progress rows the main stream must have, according to `dm_task_fact`.
-    n_known: u16,
-    supported: Capabilities,
-    markers: Markers,
+async fn when_known(flavor: &watch::Sender<Option<Flavor>>) -> Flavor {
+    let known = flavor.subscribe().wait_for(Option::is_some).await.ok().and_then(|it| *it);
+    known.expect("invariant: the sender outlives this call")
 }
 
-/// Makes the checks that must precede a takeover, and returns what the target supports and the
-/// subtask's markers.
+/// Waits for a start slot, and takes the target over. Also returns what the target supports.
+async fn take_target(
+    context: &UnitContext,
+    config: &SubtaskConfig,
+    connections: &StartConnections,
+    flavor: Flavor,
+    begun: Instant,
+) -> Result<(Arc<FenceTarget>, Capabilities, TakeoverReport), EarlyEnd> {
+    let counts = Arc::clone(context.cell.metrics());
+    let target = FenceTarget::new(
+        &connections.target,
+        config.meta_schema.clone(),
+        context.id.clone(),
+        context.cluster_id.clone(),
+        context.assignment.epoch,
+        instance_uuid(),
+        flavor,
+    );
+    let target = target.issued_by(&context.assignment.issuer.raft_group);
+    let target = Arc::new(target.on_lost_commit(move |outcome| counts.lost_commit(outcome)));
+    let options = TakeoverOptions {
+        n_appliers: n_appliers(config),
+        slicing: Slicing::FIRST,
+        from_foreign_cluster: context.assignment.take_over,
+        contents: RowColumns::Trusted,
+    };
+
+    let steps = Box::pin(async {
+        connections.open();
+        let markers = inspect_target(&target, config, context).await?;
+
+        let takeover = Box::pin(async {
+            let since = Instant::now();
+            let takeover = take_over(&target, options).await?;
+            context.cell.metrics().taken_over(since.elapsed(), takeover.taken.n_killed);
+            markers.renew(&target, takeover.facts.run().uuid, &context.cell).await?;
+            Ok::<_, EarlyEnd>(takeover)
+        });
+        let supported = with_retries(context, || Box::pin(ask_capabilities(&target, begun)));
+        futures::try_join!(takeover, supported.err_into())
+    });
+
+    let address = format!("{}:{}", config.target.host, config.target.port);
+    let (takeover, supported) = context.start_slot.begin(&address, steps).await?;
+
+    Ok((target, supported, takeover))
+}
+
+/// The target is not queried if another subtask has done so since `begun`.
+async fn ask_capabilities(target: &FenceTarget, begun: Instant) -> dm_mysql::Result<Capabilities> {
+    /// Subtasks that start together share the lists of collations and the probes of the parser.
+    static SUPPORTED: Answers<DbConfig, Capabilities> = Answers::new();
+
+    let ask = Box::pin(async {
+        let mut conn = target.connector().for_purpose(Purpose::Check).borrow().await?;
+        let facts = conn.facts().await?;
+        let supported = capabilities::of_target(&mut conn, &facts).await?;
+        conn.give_back().await;
+        Ok(supported)
+    });
+
+    let key = target.connector().config().clone();
+    SUPPORTED.get(key, begun.elapsed(), ask).await.map(Arc::unwrap_or_clone)
+}
+
+/// Repeats a read of the target after errors that may pass.
+async fn with_retries<'a, T>(
+    context: &UnitContext,
+    read: impl Fn() -> BoxFuture<'a, dm_mysql::Result<T>>,
+) -> dm_mysql::Result<T> {
+    /// The same number of attempts as a takeover makes to connect.
+    const TRIES: u32 = 10;
+
+    let mut n_tries = 0;
+    let mut backoff = ExponentialBackoff::new(Duration::from_millis(100), Duration::from_secs(1));
+    loop {
+        n_tries += 1;
+        match read().await {
+            Err(error) if n_tries < TRIES && error.retry() == Retry::Backoff => {
+                debug!(error = %Chain(&error), n_tries, "cannot inspect the target, trying again");
+            }
+            answer => return answer,
+        }
+
+        context.start_slot.let_other_targets_pass();
+        tokio::time::sleep(backoff.after_failure()).await;
+    }
+}
+
+/// Makes the checks that must precede a takeover, and returns the subtask's markers.
 ///
 /// It fails if a cutover has ended the subtask, if a dump was loaded into the target, or if
 /// progress rows were deleted. A takeover creates missing rows, so that could not be detected
-/// afterwards. The target's capabilities are not queried if another subtask has done so since
-/// `begun`.
+/// afterwards.
 async fn inspect_target(
     target: &FenceTarget,
     config: &SubtaskConfig,
     context: &UnitContext,
-    begun: Instant,
-) -> Result<(Capabilities, Markers), EarlyEnd> {
-    /// The same number of attempts as a takeover makes to connect.
-    const TRIES: u32 = 10;
-    /// Subtasks that start together share the lists of collations and the probes of the parser.
-    static SUPPORTED: Answers<DbConfig, Capabilities> = Answers::new();
+) -> Result<Markers, EarlyEnd> {
+    let (present, cutover_refusal, facts, markers) = with_retries(context, || {
+        Box::pin(async {
+            let mut borrowed = target.connector().borrow().await?;
+            let conn = &mut borrowed;
+            let found = batch!(conn =>
+                appliers_present(conn, target),
+                cutover::refusal(conn, config),
+                task_fact::load(conn, target),
+                Markers::read(conn, target, &context.cell),
+            )?;
 
-    let mut n_tries = 0;
-    let mut backoff = ExponentialBackoff::new(Duration::from_millis(100), Duration::from_secs(1));
-    let Inspection { cutover_refusal, present, n_known, supported, markers } = loop {
-        n_tries += 1;
-
-        let asked = async {
-            let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
-            let inspection = async {
-                let present = appliers_present(&mut conn, target).await?;
-                let ask = Box::pin(async {
-                    let facts = facts(&mut conn).await?;
-                    capabilities::of_target(&mut conn, &facts).await
-                });
-                let key = target.connector().config().clone();
-                let supported =
-                    Arc::unwrap_or_clone(SUPPORTED.get(key, begun.elapsed(), ask).await?);
-
-                Ok::<_, dm_mysql::Error>(Inspection {
-                    cutover_refusal: Box::pin(cutover::refusal(&mut conn, config)).await?,
-                    present,
-                    n_known: task_fact::load(&mut conn, target).await?.n_appliers,
-                    supported,
-                    markers: Box::pin(Markers::read(&mut conn, target, &context.cell)).await?,
-                })
-            }
-            .await;
-
-            // if the connection does not close, the server ends it
-            let _ = conn.disconnect().await;
-            inspection
-        };
-
-        match asked.await {
-            Ok(inspection) => break inspection,
-            Err(error) if n_tries < TRIES && error.retry() == Retry::Backoff => {
-                debug!(
-                    error = %Chain(&error),
-                    n_tries,
-                    "cannot inspect the target before the takeover, trying again"
-                );
-                context.start_slot.let_other_targets_pass();
-                tokio::time::sleep(backoff.after_failure()).await;
-            }
-            Err(error) => return Err(error.into()),
-        }
-    };
+            borrowed.give_back().await;
+            Ok(found)
+        })
+    })
+    .await?;
 
     if let Some(report) = cutover_refusal.or_else(|| markers.refusal(target)) {
         return Err(report.into());
@@ -287,8 +335,8 @@ async fn inspect_target(
         return Err(Failure::new(super::target::no_checkpoint(&target.meta_schema)).into());
     }
 
-    match missing_applier(&present, n_known) {
-        None => Ok((supported, markers)),
+    match missing_applier(&present, facts.n_appliers) {
+        None => Ok(markers),
         Some(report) => Err(Failure::new(report).into()),
     }
 }

@@ -255,6 +255,7 @@ impl ApplierTask {
 
         let mut ping = interval(Applier::PING_INTERVAL);
         ping.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        ping.reset();
 
         // `None` while the connection is closed for lack of work.
         let mut worked_at = Some(Instant::now());

@@ -18,9 +18,9 @@ pub(crate) const POLL: Duration = Duration::from_millis(500);
 /// The departures of all sources of the task.
 pub(crate) async fn load(ownership: &Ownership) -> dm_mysql::Result<Vec<StoredDeparture>> {
     let connector = ownership.target.connector().for_purpose(Purpose::Check);
-    let mut conn = Box::pin(connector.connect()).await?;
+    let mut conn = connector.borrow().await?;
     let departures = departure::load(&mut conn, &ownership.config).await?;
-    let _closed = conn.disconnect().await;
+    conn.give_back().await;
 
     Ok(departures)
 }

@@ -15,6 +15,7 @@ mod lookups;
 mod meter;
 mod prepare_search;
 mod rate_limit;
+mod read_ahead;
 mod sampler;
 mod xa_archive;
 
@@ -165,8 +166,12 @@ impl Driver {
         });
 
         let appliers = ApplierPool::new(stream, &start.rows, shared);
-        let lookups =
-            Lookups::new(Arc::clone(&ownership), source.clone(), Arc::new(config.clone()));
+        let lookups = Lookups::new(
+            Arc::clone(&ownership),
+            source.clone(),
+            Arc::new(config.clone()),
+            &start.table_defs,
+        );
 
         // A reader takes a permit before it holds a very large row, so that replication and the
         // validator do not have it in memory together. Only the main stream shares these permits:
@@ -253,7 +258,11 @@ impl Driver {
                     self.feed(input?)?;
                 }
                 DriverEvent::Answer(Answer::Other(input)) => self.feed(input?)?,
-                DriverEvent::Request(Request::Input(input)) => self.feed(*input)?,
+                DriverEvent::Request(Request::Input(input)) => {
+                    // Another stream or source may have changed a table.
+                    self.lookups.on_schema_change();
+                    self.feed(*input)?;
+                }
                 DriverEvent::Request(Request::ReadUntil { limit, held }) => {
                     self.wants_held = Some(held);
                     self.feed(Input::ReadUntil(Some(limit)))?;
@@ -286,7 +295,7 @@ impl Driver {
                     self.binlog.open(self.engine.stream_location().clone(), &self.tasks);
                 }
                 DriverEvent::Binlog(ConnectionEvent::Started { location, server_uuid }) => {
-                    self.ownership.context.start_slot.end();
+                    self.ownership.end_start();
                     self.on_started(location, server_uuid)?
                 }
                 // After a switch to the relay log, the unread events come again from there.
@@ -303,7 +312,7 @@ impl Driver {
                     tokio::task::yield_now().await;
                 }
                 DriverEvent::Binlog(ConnectionEvent::Broken(report, cause)) => {
-                    self.ownership.context.start_slot.end();
+                    self.ownership.end_start();
                     self.binlog.on_broken(self.engine.stream_location(), report, cause)?
                 }
             }
@@ -408,6 +417,7 @@ impl Driver {
             }
             ApplierAnswer::Split { batch, .. } => self.feed(Input::Split { applier, batch }),
             ApplierAnswer::DdlDone { transaction, piece, outcome, is_name_in_use } => {
+                self.lookups.on_schema_change();
                 let fed = self.feed(Input::DdlDone { transaction, piece, outcome });
 
                 // Refine the cause of a refused DDL: another table may have the name of its new
@@ -520,6 +530,9 @@ impl Driver {
     }
 
     fn give(&mut self, applier: u16, job: ApplierJob) {
+        if matches!(job, ApplierJob::Ddl(_) | ApplierJob::SkipDdl(_)) {
+            self.lookups.on_schema_change();
+        }
         self.appliers.give(applier, job, &mut self.meter);
     }
 

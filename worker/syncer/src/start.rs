@@ -21,14 +21,16 @@ mod source_tables;
 mod start_time;
 pub(crate) mod unlogged;
 
+use std::collections::BTreeSet;
+
 use dm_config::task::OnRefused;
 use dm_copy_plan::coverage::Unfinished;
 use dm_fence::{Intent, Progress, ProgressRow, Resume, StreamId};
 use dm_model::{
-    Location, TableName,
+    GtidSet, Location, TableName,
     error::{Report, Retry},
 };
-use dm_mysql::Purpose;
+use dm_mysql::{Borrowed, Purpose, batch};
 use dm_original_checkpoint::{plan::ImportRefusal, replay::Replay};
 use dm_replication::{
     engine::{Merges, Views},
@@ -51,6 +53,7 @@ use dm_subtask::{
     ownership::Ownership,
     target::{no_appliers, triggers},
 };
+use futures::TryFutureExt as _;
 
 use self::origin::Origin;
 pub(super) use self::{added_tables::AddedTables, source_tables::SourceTables};
@@ -108,7 +111,8 @@ pub(super) struct EngineStart {
 /// A server has failed, another worker has taken over, or it would be unsafe to replicate: the
 /// target has triggers, the progress is lost, or the stored location belongs to another binlog.
 pub(super) async fn find(ownership: &Ownership) -> Result<EngineStart, EarlyEnd> {
-    let (mut start, facts) = EngineStart::load(ownership).await?;
+    let Survey { mut start, facts, checked, reading } = Box::pin(survey(ownership)).await?;
+    let purged = reading.as_ref().map(|reading| reading.purged.clone());
 
     match origin::choose(ownership, facts.start_time.as_deref()).await? {
         Origin::Stored => start_time::forget_used(ownership, &mut start, &facts).await?,
@@ -132,15 +136,21 @@ pub(super) async fn find(ownership: &Ownership) -> Result<EngineStart, EarlyEnd>
     }
 
     // Make sure that the location is valid on the server that the source's address leads to now.
-    start.check_binlog_identity(ownership, facts.binlog_file.as_ref()).await?;
+    let new_identity = match checked {
+        Some(checked) => checked?,
+        None => start.check_binlog_identity(ownership, facts.binlog_file.as_ref()).await?,
+    };
+    if let Some(identity) = new_identity {
+        start.store_fact(ownership, Fact::BinlogFile(identity)).await?;
+    }
     if ownership.config.enable_gtid && start.resume.location.gtid.is_none() {
         gtids::add(ownership, &mut start.rows, &mut start.resume).await?;
     }
 
     // Remove from the location the GTIDs that a replica has created itself and this server lacks.
     // Then add those that `SET GLOBAL gtid_purged` has declared without logging them.
-    Box::pin(errant::adjust(ownership, &mut start)).await?;
-    Box::pin(unlogged::adopt(ownership, &mut start)).await?;
+    Box::pin(errant::adjust(ownership, &mut start, reading)).await?;
+    Box::pin(unlogged::adopt(ownership, &mut start, purged)).await?;
     start.check_replay(ownership)?;
 
     start.store_applier_count(ownership, facts.n_appliers).await?;
@@ -151,53 +161,115 @@ pub(super) async fn find(ownership: &Ownership) -> Result<EngineStart, EarlyEnd>
     Ok(start)
 }
 
+/// What a start has read before it writes anything.
+struct Survey {
+    start: EngineStart,
+    facts: TaskFacts,
+    /// The result of [`file_identity::check`], if replication continues at the stored location.
+    checked: Option<Result<Option<BinlogFileIdentity>, Report>>,
+    /// Likewise, and only for a location with GTIDs of MySQL.
+    reading: Option<errant::Reading>,
+}
+
+/// Reads the source's tables, and the state in which the previous owner has left the target.
+async fn survey(ownership: &Ownership) -> Result<Survey, EarlyEnd> {
+    let Ownership { config, target, takeover, source, context, begun, .. } = ownership;
+    let mut conn = target.connector().for_purpose(Purpose::Check).borrow().await?;
+    let (mut start, facts) = Box::pin(EngineStart::load(ownership, &mut conn)).await?;
+
+    // If replication continues at the stored location, the reads for its checks run meanwhile.
+    let resume = &takeover.taken.resume;
+    let is_resumed = !resume.location.is_empty()
+        && context.assignment.start_time.is_none()
+        && facts.start_time.is_none();
+    let check_file = Box::pin(async {
+        let stored = facts.binlog_file.as_ref();
+        if is_resumed {
+            Some(file_identity::check(source, resume, stored, *begun).await)
+        } else {
+            None
+        }
+    });
+    let has_gtids =
+        is_resumed && config.enable_gtid && matches!(resume.location.gtid, Some(GtidSet::MySql(_)));
+    let list = Box::pin(async {
+        let of_target = async {
+            if has_gtids {
+                errant::Stored::read(&mut conn, ownership).await.map(Some)
+            } else {
+                Ok(None)
+            }
+        };
+        let (tables, stored) = tokio::join!(SourceTables::read_at_start(ownership), of_target);
+        let targets = start.add_source_tables(tables?);
+
+        let of_source = async {
+            let Some(stored) = stored? else { return Ok(None) };
+            errant::Reading::with_source(ownership, stored).await.map(Some)
+        };
+        let (triggers, reading) =
+            tokio::join!(refuse_triggers(ownership, conn, &targets), of_source);
+        triggers.and(reading.map_err(|error: dm_mysql::Error| error.into()))
+    });
+    let (listed, checked) = tokio::join!(list, check_file);
+    let reading = listed?;
+
+    // Stored definitions prove an earlier run, so a missing location means that its progress rows
+    // were deleted. Starting like a new subtask would apply its changes again.
+    if resume.location.is_empty() && !start.table_defs.is_empty() {
+        return Err(Failure::new(no_appliers()).into());
+    }
+
+    Ok(Survey { start, facts, checked, reading })
+}
+
 impl EngineStart {
-    /// Reads the source's tables, and the state in which the previous owner has left the target. It
-    /// writes nothing.
-    async fn load(ownership: &Ownership) -> Result<(Self, TaskFacts), EarlyEnd> {
+    /// Reads the state in which the previous owner has left the target, in one round trip. What the
+    /// source's tables determine is left to [`Self::add_source_tables`].
+    async fn load(
+        ownership: &Ownership,
+        conn: &mut Borrowed,
+    ) -> Result<(Self, TaskFacts), EarlyEnd> {
         let Ownership { target, takeover, config, context, .. } = ownership;
-        let SourceTables { replicated, mut merges, targets, children, source_zone, views } =
-            SourceTables::read_at_start(ownership).await?;
-
-        let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
-        let table_defs = table_defs::load(&mut conn, target).await?;
-        let facts = task_fact::load(&mut conn, target).await?;
-        let replay = task_fact::replay(&mut conn, target).await?;
-        let prepared = prepared_xa::load(&mut conn, target).await?;
-        let detached = table_defs::load_tables(&mut conn, target).await?;
-
-        let unfinished = table_defs::load_unfinished(&mut conn, target).await?;
-        let to_check = table_check::load(&mut conn, target).await?;
-        let merged = merged_table::load(&mut conn, target).await?;
-        let last_command =
-            task_fact::last_table_command(&mut conn, target, context.assignment.created).await?;
-        let selection = selection::load(&mut conn, target).await?;
+        let created = context.assignment.created;
+        let (
+            table_defs,
+            facts,
+            replay,
+            prepared,
+            detached,
+            unfinished,
+            to_check,
+            merged,
+            last_command,
+            selection,
+            copy_rules,
+            mut unseen,
+        ) = batch!(conn =>
+            table_defs::load(conn, target).err_into::<EarlyEnd>(),
+            task_fact::load(conn, target).err_into(),
+            task_fact::replay(conn, target).err_into(),
+            prepared_xa::load(conn, target).err_into(),
+            table_defs::load_tables(conn, target).err_into(),
+            table_defs::load_unfinished(conn, target),
+            table_check::load(conn, target).err_into(),
+            merged_table::load(conn, target).err_into(),
+            task_fact::last_table_command(conn, target, created).err_into(),
+            selection::load(conn, target).err_into(),
+            task_fact::copy_rules(conn, target).err_into(),
+            task_fact::unseen_tables(conn, target).err_into(),
+        )?;
 
         // `--start-time` discards what is known about the tables of the former position.
         let start_time = context.assignment.start_time_note();
-        merges.is_copied = config.mode.has_load()
+        let is_copied = config.mode.has_load()
             && !config.mode.reads_dump()
             && start_time.is_none()
             && facts.start_time.is_none()
-            && task_fact::copy_rules(&mut conn, target).await?.is_some();
-        if !merges.is_copied && (start_time.is_none() || start_time == facts.start_time) {
-            let mut unseen = task_fact::unseen_tables(&mut conn, target).await?;
+            && copy_rules.is_some();
+        let mut merges = Merges { is_copied, ..Merges::default() };
+        if !is_copied && (start_time.is_none() || start_time == facts.start_time) {
             merges.unseen.extend(unseen.remove(config.id.source.as_str()).into_iter().flatten());
-        }
-
-        let triggers = triggers::find(&mut conn, &targets, &takeover.facts).await;
-        let _closed = conn.disconnect().await;
-
-        // A trigger on a target table would fire for replicated rows, and make changes that the
-        // source did not make.
-        if let Some(triggers) = triggers? {
-            return Err(Failure::new(Report::of(&triggers, Retry::Never)).into());
-        }
-
-        // Stored definitions prove an earlier run, so a missing location means that its progress
-        // rows were deleted. Starting like a new subtask would apply its changes again.
-        if takeover.taken.resume.location.is_empty() && !table_defs.is_empty() {
-            return Err(Failure::new(no_appliers()).into());
         }
 
         let start = Self {
@@ -214,10 +286,10 @@ impl EngineStart {
                 .map(|(xid, events)| (Xid::stored(xid), events))
                 .collect(),
             merges,
-            children,
-            source_zone,
-            views,
-            replicated,
+            children: Vec::new(),
+            source_zone: ownership.source.system_zone.clone(),
+            views: Views::default(),
+            replicated: Vec::new(),
             detached,
             control_rows: ownership.control_rows.clone(),
             merged,
@@ -226,6 +298,18 @@ impl EngineStart {
         };
 
         Ok((start, facts))
+    }
+
+    /// Adds what the source's catalog shows. Returns the target tables.
+    fn add_source_tables(&mut self, tables: SourceTables) -> BTreeSet<TableName> {
+        let SourceTables { replicated, merges, targets, children, views } = tables;
+        let unseen = std::mem::take(&mut self.merges.unseen);
+        self.merges = Merges { is_copied: self.merges.is_copied, unseen, ..merges };
+        self.replicated = replicated;
+        self.children = children;
+        self.views = views;
+
+        targets
     }
 
     /// Stores the location of a new subtask. One row suffices, because a stream resumes from its
@@ -251,13 +335,13 @@ impl EngineStart {
     }
 
     /// Fails if the source's binlog was reset after the location was stored, because the location
-    /// would then point at unrelated events. Otherwise it records the identity of the current file,
-    /// for the same check at the next start.
+    /// would then point at unrelated events. Otherwise it returns the identity of the current file,
+    /// if that must be stored for the same check at the next start.
     async fn check_binlog_identity(
-        &mut self,
+        &self,
         ownership: &Ownership,
         stored: Option<&BinlogFileIdentity>,
-    ) -> Result<(), EarlyEnd> {
+    ) -> Result<Option<BinlogFileIdentity>, Report> {
         // If this start has written a progress row, the location may be new, and the stored
         // identity need not be that of its binlog. `--start-time` is how an operator continues
         // after a reset.
@@ -265,11 +349,7 @@ impl EngineStart {
         let is_untouched =
             self.rows.iter().zip(taken).all(|(row, taken)| row.row_version == taken.row_version);
         let stored = if is_untouched { stored } else { None };
-        match file_identity::check(&ownership.source, &self.resume, stored, ownership.begun).await?
-        {
-            Some(identity) => self.store_fact(ownership, Fact::BinlogFile(identity)).await,
-            None => Ok(()),
-        }
+        file_identity::check(&ownership.source, &self.resume, stored, ownership.begun).await
     }
 
     /// Keeps the positions that were imported from the original DM only while some table has yet to
@@ -321,7 +401,7 @@ impl EngineStart {
         let unread = earlier.iter().filter(|table| {
             !newest.contains_key(table) && ownership.rules.block_allow.allows_table(table)
         });
-        let unseen: std::collections::BTreeSet<TableName> = now.chain(unread.cloned()).collect();
+        let unseen: BTreeSet<TableName> = now.chain(unread.cloned()).collect();
         self.merges.unseen = unseen.into_iter().collect();
 
         let has_other_sources = !ownership.others.rules().is_empty();
@@ -355,6 +435,27 @@ impl EngineStart {
         let Some(row) = self.rows.first_mut() else { return Ok(()) };
         idle_row::write(ownership, row, &[task_fact::put(&ownership.target, &fact)]).await
     }
+}
+
+/// A trigger on a target table would fire for replicated rows, and make changes that the source did
+/// not make. `conn` leads to the target.
+async fn refuse_triggers(
+    ownership: &Ownership,
+    mut conn: Borrowed,
+    targets: &BTreeSet<TableName>,
+) -> Result<(), EarlyEnd> {
+    let server = &ownership.takeover.facts;
+    let found = match triggers::find(&mut conn, targets, server).await {
+        // Listing a source with many tables may have outlasted the target's `wait_timeout`.
+        Err(error) if error.retry() == Retry::Backoff => {
+            conn = ownership.target.connector().for_purpose(Purpose::Check).borrow().await?;
+            triggers::find(&mut conn, targets, server).await?
+        }
+        found => found?,
+    };
+    conn.give_back().await;
+
+    found.map_or(Ok(()), |found| Err(Failure::new(Report::of(&found, Retry::Never)).into()))
 }
 
 /// Whether the full copy was still incomplete at this takeover, so that it has only just stored its

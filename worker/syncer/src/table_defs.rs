@@ -23,7 +23,7 @@ use dm_model::{
     ExponentialBackoff, Location, TableName,
     error::{Class, Code, Level, Report, Retry, Scope},
 };
-use dm_mysql::{Connector, Purpose, consequences, schema};
+use dm_mysql::{Connector, Purpose, Reader, consequences, schema};
 use dm_replication::{engine::Input, table_stream::TableStream};
 use dm_schema::{
     KeptRows, ObsoleteVersions, RenamedToExcluded, StoredTableDef,
@@ -127,18 +127,15 @@ pub(super) async fn with_later_statements(
     ))
 }
 
-/// Reads a target table's definition, with the names of its CHECK constraints. Fails for a storage
+/// Parses a target table's definition, with the names of its CHECK constraints. Fails for a storage
 /// engine that cannot roll back, such as MyISAM.
-pub(super) async fn of_target(
-    reader: &mut TableDefReader,
-    table: TableName,
-) -> Result<Input, Report> {
+pub(super) fn of_target(table: TableName, text: Option<String>) -> Result<Input, Report> {
     let with_checks = |text: String| -> Result<Table, Report> {
         let table_def = parse(&table, &text)?;
         refuse_engine(&table, &table_def).map_err(|error| Report::of(&error, Retry::Never))?;
         Ok(Table { check_names: dm_ddl::table::check_names(&text), ..table_def })
     };
-    let table_def = reader.read_text(&table).await?.map(with_checks).transpose()?;
+    let table_def = text.map(with_checks).transpose()?;
 
     Ok(Input::TargetTable { table, table_def })
 }
@@ -160,6 +157,20 @@ impl TableDefReader {
 
     pub(super) async fn read_text(&mut self, table: &TableName) -> Result<Option<String>, Report> {
         self.query(table, |conn, table| Box::pin(show(conn, table))).await
+    }
+
+    /// One attempt to read many tables together. A view is returned as the server shows it.
+    pub(super) async fn read_texts(
+        &mut self,
+        tables: &[&TableName],
+    ) -> dm_mysql::Result<Vec<Option<String>>> {
+        self.connection().await?;
+        // If the caller gives up, the connection is closed with its unread answers.
+        let mut conn = self.conn.take().expect("invariant: it was just opened");
+        let texts = Box::pin(schema::create_tables(&mut conn, tables)).await?;
+        self.conn = Some(conn);
+
+        Ok(texts)
     }
 
     /// Repeats the query on a new connection after a transient error.
@@ -192,7 +203,7 @@ impl TableDefReader {
         dm_mysql::liveness::drop_if_dead(&mut self.conn).await;
         let conn = match self.conn.take() {
             Some(conn) => conn,
-            None => self.connector.connect().await?,
+            None => self.connector.borrow().await?.into_conn(),
         };
         Ok(self.conn.insert(conn))
     }
@@ -229,7 +240,7 @@ pub(super) fn parse(table: &TableName, text: &str) -> Result<Table, Report> {
 
 /// The table definitions that earlier owners have stored.
 pub(super) async fn load(
-    conn: &mut Conn,
+    conn: &mut impl Reader,
     target: &FenceTarget,
 ) -> Result<Vec<StoredTableDef>, Failure> {
     let rows = table_def::load_with_schemas(conn, target).await?;
@@ -268,7 +279,7 @@ pub(super) async fn load(
 /// All rows of `dm_table_stream`, which holds the state and progress of tables that are suspended
 /// or catching up.
 pub(super) async fn load_tables(
-    conn: &mut Conn,
+    conn: &mut impl Reader,
     target: &FenceTarget,
 ) -> Result<Vec<TableStream>, Failure> {
     let rows = table_stream::load(conn, target).await?;
@@ -280,7 +291,7 @@ pub(super) async fn load_tables(
 
 /// What the target holds of the tables whose copy is not finished.
 pub(super) async fn load_unfinished(
-    conn: &mut Conn,
+    conn: &mut impl Reader,
     target: &FenceTarget,
 ) -> Result<Unfinished, EarlyEnd> {
     Ok(ChunkMap::new(chunk::load_unfinished(conn, target).await?)

@@ -76,11 +76,11 @@ async fn store(
 ) -> Result<bool, EarlyEnd> {
     let target = &ownership.target;
     let rules = CopyRules::of(&ownership.config);
-    let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
+    let mut conn = target.connector().for_purpose(Purpose::Check).borrow().await?;
     // A *fact* is a value that the subtask stores in the meta schema. This one has the rules for
     // which the list was made.
     if task_fact::listed_rules(&mut conn, target).await?.as_ref() == Some(&rules) {
-        let _closed = conn.disconnect().await;
+        conn.give_back().await;
         return Ok(true);
     }
 
@@ -96,7 +96,7 @@ async fn store(
     let is_copied =
         stored.is_listed_by(begin.is_copied && has_same_rules, spelling, &begin.replicated);
     let in_target = if is_copied { Vec::new() } else { schema::table_names(&mut conn).await? };
-    let _closed = conn.disconnect().await;
+    conn.give_back().await;
     let mut list = Vec::new();
 
     if !is_copied {

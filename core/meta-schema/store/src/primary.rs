@@ -18,8 +18,9 @@ use dm_model::{
     privilege::{Databases, Duty},
     quoting::{literal, literal_or_null, quote_identifier},
 };
-use dm_mysql::{Connector, Error, Purpose, Result, inspector::Inspector, query::typed};
-use mysql_async::Conn;
+use dm_mysql::{
+    Connector, Error, Purpose, Reader, Result, batch, inspector::Inspector, query::typed,
+};
 use tokio::time::timeout;
 
 use crate::{fence::tables::VALIDATION, repair_fence::ABSENT};
@@ -127,23 +128,28 @@ impl Row {
 ///
 /// # Errors
 /// The target refuses a query, or does not answer.
-pub async fn has_ended(conn: &mut Conn, meta_schema: &str, subtask: &SubtaskId) -> Result<bool> {
+pub async fn has_ended(
+    conn: &mut impl Reader,
+    meta_schema: &str,
+    subtask: &SubtaskId,
+) -> Result<bool> {
     let failed = |error| Error::query("read the record of the last cutover")(error);
 
-    let sql = select(&TableName::new(meta_schema, TABLE), subtask.task.as_str());
-    let record = only_row(typed::rows(conn, &sql).await.map_err(failed))?.map(decode);
-    if record.is_some_and(|record| !record.admits(&subtask.source)) {
-        return Ok(true);
-    }
-
+    let of_record = select(&TableName::new(meta_schema, TABLE), subtask.task.as_str());
     // The checkpoint stays unusable if the application returns to the source without DM.
-    let sql = format!(
+    let of_validation = format!(
         "SELECT is_cut_over FROM {} WHERE task = {} AND source = {}",
         TableName::new(meta_schema, VALIDATION),
         literal(subtask.task.as_str()),
         literal(subtask.source.as_str())
     );
-    Ok(only_row(typed::rows(conn, &sql).await.map_err(failed))? == Some(true))
+    let (record, is_cut_over) = batch!(conn =>
+        async { only_row(typed::rows(conn, &of_record).await.map_err(failed)) },
+        async { only_row(typed::rows(conn, &of_validation).await.map_err(failed)) },
+    )?;
+
+    let is_refused = record.map(decode).is_some_and(|record| !record.admits(&subtask.source));
+    Ok(is_refused || is_cut_over == Some(true))
 }
 
 /// As [`has_ended`] for the subtasks of one task, on a new connection.

@@ -8,7 +8,7 @@
 
 use dm_config::subtask::write_rules::{ConfigFile, SubmittedRules};
 use dm_model::{UnixMillis, quoting::literal};
-use dm_mysql::{Error, Result, catalog::schema, facts, query::typed};
+use dm_mysql::{Error, Reader, Result, catalog::schema, facts, query::typed};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
 use crate::fence::{
@@ -25,7 +25,7 @@ const STORING: &str = "store the rules of the task";
 /// # Errors
 /// The target does not answer, or the stored text is not valid.
 pub async fn load(
-    conn: &mut Conn,
+    conn: &mut impl Reader,
     target: &FenceTarget,
     file: ConfigFile,
 ) -> Result<Option<SubmittedRules>> {
@@ -36,7 +36,7 @@ pub async fn load(
         file.as_str()
     );
     let row: Option<Row> =
-        conn.query_first(sql).await.map_err(Error::query("read the rules of the task"))?;
+        typed::first(conn, &sql).await.map_err(Error::query("read the rules of the task"))?;
     let Some(row) = row else { return Ok(None) };
 
     Ok(Some(SubmittedRules {

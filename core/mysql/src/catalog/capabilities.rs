@@ -7,7 +7,7 @@ use dm_ddl::{Capabilities, Encryption, Feature, table::standard_name};
 use dm_model::Product;
 use mysql_async::{Conn, Row, prelude::Queryable};
 
-use crate::{Error, Result, ServerFacts, pipeline};
+use crate::{Error, Packets, Reader, Result, ServerFacts, batch, pipeline, query::typed};
 
 const DOING: &str = "ask the server what it supports";
 const CHARSETS: &str =
@@ -21,22 +21,24 @@ const NOT_UNDERSTOOD: [u16; 3] = [1064, 1149, 4161];
 
 /// The product of a source, its charsets and its collations. These determine what a substitute in
 /// the target may stand for.
-pub async fn of_source(conn: &mut Conn, facts: &ServerFacts) -> Result<Capabilities> {
+pub async fn of_source(conn: &mut impl Reader, facts: &ServerFacts) -> Result<Capabilities> {
+    let (charsets, collations, encryption) = batch!(conn =>
+        collations(conn, CHARSETS),
+        collations(conn, COLLATIONS),
+        encryption(conn, facts),
+    )?;
+
     Ok(Capabilities {
-        charsets: collations(conn, CHARSETS).await?.into_iter().collect(),
-        collations: collations(conn, COLLATIONS)
-            .await?
-            .into_iter()
-            .map(|(_, collation)| collation)
-            .collect(),
-        encryption: encryption(conn, facts).await?,
+        charsets: charsets.into_iter().collect(),
+        collations: collations.into_iter().map(|(_, collation)| collation).collect(),
+        encryption,
         ..Capabilities::new(facts.product())
     })
 }
 
 /// See "InnoDB Data-at-Rest Encryption" in the MySQL manual, and "Data-at-Rest Encryption Overview"
 /// in MariaDB's.
-async fn encryption(conn: &mut Conn, facts: &ServerFacts) -> Result<Encryption> {
+async fn encryption(conn: &mut impl Reader, facts: &ServerFacts) -> Result<Encryption> {
     const DEFAULTS: &str = "SHOW GLOBAL VARIABLES WHERE variable_name IN \
         ('innodb_encrypt_tables', 'aria_encrypt_tables', 'default_table_encryption') \
         AND value <> 'OFF'";
@@ -55,7 +57,8 @@ async fn encryption(conn: &mut Conn, facts: &ServerFacts) -> Result<Encryption> 
     found.is_default = has_row(conn, DEFAULTS).await?;
     found.has_key = found.is_default || has_row(conn, PLUGINS).await?;
     if facts.product() == Product::MySql && facts.version_number >= (8, 0, 16) {
-        let exceptions = conn.query(DATABASES).await.map_err(Error::query(DOING))?;
+        let exceptions =
+            typed::rows::<String>(conn, DATABASES).await.map_err(Error::query(DOING))?;
         found.exceptions = exceptions.into_iter().collect();
 
         // The table needs a privilege, and MySQL 8.0.24.
@@ -68,8 +71,8 @@ async fn encryption(conn: &mut Conn, facts: &ServerFacts) -> Result<Encryption> 
     Ok(found)
 }
 
-async fn has_row(conn: &mut Conn, sql: &str) -> Result<bool> {
-    let row: Option<Row> = conn.query_first(sql).await.map_err(Error::query(DOING))?;
+async fn has_row(conn: &mut impl Reader, sql: &str) -> Result<bool> {
+    let row: Option<Row> = typed::first(conn, sql).await.map_err(Error::query(DOING))?;
     Ok(row.is_some())
 }
 
@@ -108,7 +111,7 @@ pub fn of_offline_source(facts: &ServerFacts) -> Capabilities {
 
 /// As `of_source`, with the clauses and types that the target accepts.
 pub async fn of_target(conn: &mut Conn, facts: &ServerFacts) -> Result<Capabilities> {
-    let mut found = of_source(conn, facts).await?;
+    let mut found = of_source(&mut Packets(conn), facts).await?;
 
     // Errors about the table or about privileges come after the parser has accepted the clause.
     let probes = Feature::PROBES.map(|(_, clause)| {
@@ -156,7 +159,7 @@ fn is_recent_tidb(version: &str) -> bool {
 
 /// Pairs of charset and collation. MariaDB lists its `uca1400` collations without the charset in
 /// their name. See the MariaDB manual, "Supported Character Sets and Collations".
-async fn collations(conn: &mut Conn, sql: &str) -> Result<Vec<(String, String)>> {
+async fn collations(conn: &mut impl Reader, sql: &str) -> Result<Vec<(String, String)>> {
     let full_name = |(charset, collation): (String, String)| {
         let name = if collation.starts_with(&charset) {
             collation
@@ -165,5 +168,6 @@ async fn collations(conn: &mut Conn, sql: &str) -> Result<Vec<(String, String)>>
         };
         (standard_name(&charset), standard_name(&name))
     };
-    conn.query_map(sql, full_name).await.map_err(Error::query(DOING))
+    let pairs = typed::rows(conn, sql).await.map_err(Error::query(DOING))?;
+    Ok(pairs.into_iter().map(full_name).collect())
 }

@@ -8,10 +8,10 @@
 use std::collections::BTreeSet;
 
 use dm_model::{TableName, quoting};
-use mysql_async::{Conn, prelude::Queryable};
+use mysql_async::Conn;
 
 use super::schema::{self, TableEntry};
-use crate::{Error, Result};
+use crate::{Error, Reader, Result, query::typed};
 
 /// With more schemas than this, one query for the whole server saves round trips.
 const MAX_SEPARATE_QUERIES: usize = 32;
@@ -69,21 +69,19 @@ impl SelectedSchemas {
     ///
     /// # Errors
     /// A query fails.
-    pub async fn triggers(&self, conn: &mut Conn) -> Result<Vec<(TableName, String)>> {
-        let mut triggers = Vec::new();
-        for condition in self.conditions("event_object_schema") {
-            let sql = format!(
+    pub async fn triggers(&self, conn: &mut impl Reader) -> Result<Vec<(TableName, String)>> {
+        let query = |condition: &String| {
+            format!(
                 "SELECT event_object_schema, event_object_table, trigger_name \
                  FROM information_schema.triggers WHERE {condition} ORDER BY 1, 3"
-            );
-            let rows: Vec<(String, String, String)> =
-                conn.query(sql).await.map_err(Error::query("read the triggers"))?;
-            triggers.extend(
-                rows.into_iter().map(|(schema, table, name)| (TableName::new(schema, table), name)),
-            );
-        }
+            )
+        };
+        let queries: Vec<_> = self.conditions("event_object_schema").iter().map(query).collect();
+        let rows: Vec<(String, String, String)> =
+            typed::rows_of_all(conn, &queries).await.map_err(Error::query("read the triggers"))?;
 
-        Ok(triggers)
+        let trigger = |(schema, table, name)| (TableName::new(schema, table), name);
+        Ok(rows.into_iter().map(trigger).collect())
     }
 
     async fn list(&self, conn: &mut Conn, details: &str) -> Result<Vec<TableEntry>> {

@@ -26,12 +26,13 @@ use dm_model::{
         line,
     },
 };
-use mysql_async::{Conn, prelude::FromRow};
+use futures::FutureExt as _;
+use mysql_async::prelude::FromRow;
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
 use super::Account;
-use crate::{Error, Result, query::typed};
+use crate::{Error, Reader, Result, batch, query::typed};
 
 /// How long a passed check also counts for the account's other connections in this process. However
 /// many tasks connect to a server, each process therefore checks it at most once in this time.
@@ -85,7 +86,7 @@ impl Coded for Refusal {
 
 /// Checks the account of `conn`, a new connection to the MariaDB of `config`. A refusal is not
 /// remembered, so that its fix takes effect at once.
-pub(super) async fn check(conn: &mut Conn, config: &DbConfig) -> Result<()> {
+pub(super) async fn check(conn: &mut impl Reader, config: &DbConfig) -> Result<()> {
     let passed = current_check((config.host.clone(), config.port, config.user.clone()));
     let run = async {
         match find_refusal(conn, config.address()).await? {
@@ -110,7 +111,7 @@ fn current_check(account: Account) -> Passed {
     Arc::clone(passed)
 }
 
-async fn find_refusal(conn: &mut Conn, server: String) -> Result<Option<Refusal>> {
+async fn find_refusal(conn: &mut impl Reader, server: String) -> Result<Option<Refusal>> {
     let mut callable = match rows::<String>(conn, "SHOW GRANTS").await {
         Err(error) if error.number() == Some(NO_GRANT_TABLES) => return Ok(None),
         lines => Callable::parse(&lines?),
@@ -130,13 +131,19 @@ async fn find_refusal(conn: &mut Conn, server: String) -> Result<Option<Refusal>
     functions.retain(|function| callable.includes(function));
 
     let Some(first) = functions.first().cloned() else { return Ok(None) };
-    let account = rows::<String>(conn, "SELECT CURRENT_USER()").await?.concat();
-    let authors = match authors(conn, &account).await {
+    let (account, authors) = batch!(conn =>
+        rows::<String>(conn, "SELECT CURRENT_USER()"),
+        authors(conn).map(Ok),
+    )?;
+
+    let account = account.concat();
+    let mut authors = match authors {
         Err(error) if is_denied(&error) => {
             return Ok(Some(Refusal::Undecided { server, account, function: first }));
         }
         authors => authors?,
     };
+    authors.retain(|author| author.account != account);
 
     let alterable = functions.into_iter().find_map(|function| {
         let author = authors.iter().find(|author| author.can_alter(&function))?;
@@ -151,16 +158,20 @@ async fn find_refusal(conn: &mut Conn, server: String) -> Result<Option<Refusal>
 /// The server matches these rows against the client's host, not against the account's. So a session
 /// also has the privileges of its user name with another host, and the anonymous user's privileges
 /// on databases. Every host counts here.
-async fn inherited_levels(conn: &mut Conn) -> Result<Vec<line::Level>> {
+async fn inherited_levels(conn: &mut impl Reader) -> Result<Vec<line::Level>> {
     const ON_DATABASES: &str = "SELECT db FROM mysql.db WHERE execute_priv = 'Y' \
                                 AND (user = '' OR LOCATE(CONCAT(user, '@'), CURRENT_USER()) = 1)";
     const ON_ROUTINES: &str = "SELECT db, routine_name, routine_type FROM mysql.procs_priv \
                                WHERE FIND_IN_SET('Execute', proc_priv) \
                                AND LOCATE(CONCAT(user, '@'), CURRENT_USER()) = 1";
 
-    let mut levels: Vec<_> =
-        rows::<String>(conn, ON_DATABASES).await?.into_iter().map(line::Level::Database).collect();
-    for (database, routine, kind) in rows::<(String, String, String)>(conn, ON_ROUTINES).await? {
+    let (databases, routines) = batch!(conn =>
+        rows::<String>(conn, ON_DATABASES),
+        rows::<(String, String, String)>(conn, ON_ROUTINES),
+    )?;
+
+    let mut levels: Vec<_> = databases.into_iter().map(line::Level::Database).collect();
+    for (database, routine, kind) in routines {
         levels.push(line::Level::Object { kind, name: TableName::new(database, routine) });
     }
 
@@ -169,7 +180,7 @@ async fn inherited_levels(conn: &mut Conn) -> Result<Vec<line::Level>> {
 
 /// The functions and packages that run as their invoker, or may do so. It has at least those that
 /// are `callable`.
-async fn invoker_functions(conn: &mut Conn, callable: &Callable) -> Result<Vec<TableName>> {
+async fn invoker_functions(conn: &mut impl Reader, callable: &Callable) -> Result<Vec<TableName>> {
     const STORED: &str =
         "SELECT db, name FROM mysql.proc WHERE security_type = 'INVOKER' AND type <> 'PROCEDURE'";
 
@@ -189,12 +200,12 @@ async fn invoker_functions(conn: &mut Conn, callable: &Callable) -> Result<Vec<T
         .collect())
 }
 
-/// The accounts and roles that can write routines and are less privileged than `own_account`.
+/// The accounts and roles that can write routines and are less privileged than an administrator.
 ///
 /// An account with global UPDATE or CREATE USER can change any password, so it gains nothing from
 /// DM's privileges. CREATE ROUTINE counts, because the creator of a routine receives ALTER ROUTINE
 /// on it.
-async fn authors(conn: &mut Conn, own_account: &str) -> Result<Vec<Author>> {
+async fn authors(conn: &mut impl Reader) -> Result<Vec<Author>> {
     // `mysql.user` is a view whose columns may have a collation that cannot be compared with this
     // session's literals.
     const GLOBAL: &str = "SELECT user, host, update_priv, create_user_priv, create_routine_priv, \
@@ -206,12 +217,16 @@ async fn authors(conn: &mut Conn, own_account: &str) -> Result<Vec<Author>> {
 
     let name =
         |user: String, host: String| if host.is_empty() { user } else { format!("{user}@{host}") };
-    let mut trusted = BTreeSet::from([own_account.to_owned()]);
+    let mut trusted = BTreeSet::new();
     let mut authors = Vec::new();
 
-    for (user, host, update, create_user, create, alter) in
-        rows::<(String, String, String, String, String, String)>(conn, GLOBAL).await?
-    {
+    let (global, on_databases, on_routines) = batch!(conn =>
+        rows::<(String, String, String, String, String, String)>(conn, GLOBAL),
+        rows::<(String, String, String)>(conn, ON_DATABASES),
+        rows::<(String, String, String, String, String)>(conn, ON_ROUTINES),
+    )?;
+
+    for (user, host, update, create_user, create, alter) in global {
         if update == "Y" || create_user == "Y" {
             trusted.insert(name(user, host));
         } else if create == "Y" || alter == "Y" {
@@ -219,13 +234,11 @@ async fn authors(conn: &mut Conn, own_account: &str) -> Result<Vec<Author>> {
         }
     }
 
-    for (user, host, pattern) in rows::<(String, String, String)>(conn, ON_DATABASES).await? {
+    for (user, host, pattern) in on_databases {
         authors.push(Author { account: name(user, host), level: line::Level::Database(pattern) });
     }
 
-    for (user, host, database, routine, kind) in
-        rows::<(String, String, String, String, String)>(conn, ON_ROUTINES).await?
-    {
+    for (user, host, database, routine, kind) in on_routines {
         let level = line::Level::Object { kind, name: TableName::new(database, routine) };
         authors.push(Author { account: name(user, host), level });
     }
@@ -235,7 +248,7 @@ async fn authors(conn: &mut Conn, own_account: &str) -> Result<Vec<Author>> {
     Ok(authors)
 }
 
-async fn rows<T: FromRow>(conn: &mut Conn, sql: &str) -> Result<Vec<T>> {
+async fn rows<T: FromRow>(conn: &mut impl Reader, sql: &str) -> Result<Vec<T>> {
     typed::rows(conn, sql).await.map_err(Error::query(DOING))
 }
 

@@ -55,7 +55,7 @@ impl Heartbeat {
     /// The login fails in a way that needs an operator.
     #[allow(clippy::result_large_err, reason = "an error comes once in a run")]
     pub async fn start(connector: &Connector) -> std::result::Result<Self, Report> {
-        let connector = connector.without_function_check();
+        let connector = connector.without_function_check().changed(|it| it.is_for_pings = true);
         let key = connector.config().clone();
         let servers = Watch::start(&key);
         let mut state = HEARTBEATS.subscribe(key, |publisher| keep_beating(connector, publisher));

@@ -31,6 +31,7 @@ use std::{
 use dm_config::db::DbConfig;
 use dm_model::{ExponentialBackoff, error::Chain};
 use dm_runtime::shared::{Subscription, Watches};
+use futures::TryFutureExt as _;
 use mysql_async::{Conn, prelude::Queryable};
 use parking_lot::Mutex;
 use tokio::{
@@ -42,8 +43,10 @@ use tracing::{debug, info, warn};
 use uuid::Uuid;
 
 use self::health::Health;
-use super::{Account, Transport, account, background};
-use crate::{Connector, Error, Purpose, Result, query::typed, tidb_servers};
+use super::{Account, Session, Transport, account, background};
+use crate::{
+    Connector, Error, Packets, Purpose, Reader, Result, batch, query::typed, tidb_servers,
+};
 
 /// The table of the meta schema for [`test_counters_with`]. A takeover creates it.
 pub const ID_PROBE_TABLE: &str = "dm_id_probe";
@@ -149,15 +152,17 @@ impl Watch {
         // and MariaDB that cost, an ordinary connection first determines the product. The connector
         // is set only after a TiDB was found.
         let is_tidb = self.cluster.connector.lock().is_some();
-        if !is_tidb {
-            let session = connector.open(Transport::Any).await?;
-            if !session.is_tidb {
-                return Ok(session.conn);
-            }
+        let transport = if is_tidb { Transport::Closable } else { Transport::Any };
+        let mut session = connector.open(transport).await?;
+        if !is_tidb && !session.is_tidb {
+            return Ok(session.conn);
+        }
+        if session.proxy.is_none() {
             let _closed = session.conn.disconnect().await;
+            session = connector.open(Transport::Closable).await?;
         }
 
-        let (conn, connection, identity) = open(connector).await?;
+        let (conn, connection, identity) = identify(session).await?;
         *self.cluster.connector.lock() = Some(Connector::new(connector.config(), Purpose::Check));
 
         let mut servers = self.cluster.servers.lock();
@@ -278,7 +283,8 @@ impl Cluster {
         let connector = connector.expect("invariant: a server is known from a connection");
         let limit = connector.connect_timeout();
 
-        let opened = timeout(limit, background::run(open(&connector))).await;
+        let open = async { identify(connector.open(Transport::Closable).await?).await };
+        let opened = timeout(limit, background::run(open)).await;
         opened.map_err(|_| Error::Timeout { seconds: limit.as_secs() })?
     }
 
@@ -389,19 +395,21 @@ impl Drop for Probe {
     }
 }
 
-/// A connection, the handle that closes it, and its server.
-async fn open(connector: &Connector) -> Result<(Conn, AbortHandle, Identity)> {
-    let session = connector.open(Transport::Closable).await?;
-    let proxy = session.proxy.expect("invariant: a closable connection has a proxy");
+/// The connection of a closable session, the handle that closes it, and its server.
+async fn identify(session: Session) -> Result<(Conn, AbortHandle, Identity)> {
+    let Session { mut conn, proxy, .. } = session;
+    let proxy = proxy.expect("invariant: a closable connection has a proxy");
 
-    let mut conn = session.conn;
-    let name = server_name(&mut conn).await.map_err(Error::query("identify the tidb-server"))?;
-    let id = tidb_servers::own_id(&mut conn).await?;
+    let reader = &mut Packets(&mut conn);
+    let (name, id) = batch!(reader =>
+        server_name(reader).map_err(Error::query("identify the tidb-server")),
+        tidb_servers::own_id(reader),
+    )?;
 
     Ok((conn, proxy, Identity { name, id }))
 }
 
-async fn server_name(conn: &mut Conn) -> mysql_async::Result<String> {
+async fn server_name(conn: &mut impl Reader) -> mysql_async::Result<String> {
     let (host, port): (String, String) = typed::one(conn, "SELECT @@hostname, @@port").await?;
     Ok(format!("{host}:{port}"))
 }

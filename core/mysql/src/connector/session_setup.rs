@@ -56,6 +56,15 @@ pub enum Purpose {
     TargetWrite,
 }
 
+impl Purpose {
+    pub(crate) fn writes(self) -> bool {
+        match self {
+            Self::Applier | Self::TargetWrite => true,
+            Self::Check | Self::SourceRead | Self::Replication => false,
+        }
+    }
+}
+
 /// Whether writing sessions check foreign keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ForeignKeyChecks {
@@ -79,10 +88,7 @@ pub(crate) fn statements(
     user: &BTreeMap<String, String>,
 ) -> Vec<String> {
     let is_mariadb = product == Product::MariaDb;
-    let writes = match purpose {
-        Purpose::Applier | Purpose::TargetWrite => true,
-        Purpose::Check | Purpose::SourceRead | Purpose::Replication => false,
-    };
+    let writes = purpose.writes();
     let mut sets: Vec<(String, String)> = Vec::new();
     let mut set = |name: &str, value: String| sets.push((name.to_owned(), value));
 
@@ -207,7 +213,7 @@ pub fn reading_plan_settings(product: Product) -> Option<String> {
 
 /// The settings that older releases may lack, after [`statements`].
 pub(crate) fn optional_statements(purpose: Purpose, product: Product) -> Vec<String> {
-    if !matches!(purpose, Purpose::Applier | Purpose::TargetWrite) {
+    if !purpose.writes() {
         return Vec::new();
     }
     if let Some(plans) = plan_settings(product) {

@@ -7,6 +7,7 @@
 
 use mysql_async::{Conn, DriverError, Error, Row, ServerError, prelude::Queryable};
 
+use super::reader::Answer;
 use crate::error_number;
 
 /// Far below the default `max_allowed_packet` of every supported server. A larger request travels
@@ -53,6 +54,16 @@ pub async fn run(conn: &mut Conn, requests: &[Vec<String>]) -> Result<Vec<Reply>
     }
 
     Ok(replies)
+}
+
+/// [`Reader::send`](super::reader::Reader::send) with several statements in the packet.
+pub(super) async fn first_packet(conn: &mut Conn, statements: &[String]) -> Vec<Answer> {
+    let requests: Vec<_> = statements.iter().map(|sql| vec![sql.clone()]).collect();
+    let mut replies = Vec::new();
+    let sent = send(conn, next_packet(&requests), &mut replies, &mut 0).await;
+
+    let answers = replies.into_iter().map(|reply| reply.map_err(Error::from));
+    answers.chain(sent.err().map(Err)).collect()
 }
 
 fn next_packet(requests: &[Vec<String>]) -> &[Vec<String>] {

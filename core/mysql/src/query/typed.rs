@@ -3,27 +3,61 @@
 //! `Queryable::query` panics if a row does not convert, for example at an unexpected NULL. Here an
 //! answer that is missing or does not convert is an error, and never a default.
 
-use std::fmt::Display;
+use std::{fmt::Display, iter::repeat};
 
 use mysql_async::{
-    Conn, Row,
-    prelude::{ColumnIndex, FromRow, FromValue, Queryable},
+    Row,
+    prelude::{ColumnIndex, FromRow, FromValue},
 };
 
+use super::reader::Reader;
+
 /// All rows of a query that contains no row values.
-pub async fn rows<T: FromRow>(conn: &mut Conn, sql: &str) -> mysql_async::Result<Vec<T>> {
-    let rows: Vec<Row> = conn.query(sql).await?;
-    let unexpected = |_| {
+pub async fn rows<T: FromRow>(conn: &mut impl Reader, sql: &str) -> mysql_async::Result<Vec<T>> {
+    rows_of_all(conn, &[sql.to_owned()]).await
+}
+
+/// The [`rows`] of several queries, in their order. None is executed after one that fails.
+///
+/// # Errors
+/// A query fails, or a row does not fit `T`.
+pub async fn rows_of_all<T: FromRow>(
+    conn: &mut impl Reader,
+    mut queries: &[String],
+) -> mysql_async::Result<Vec<T>> {
+    let mut found = Vec::new();
+    while !queries.is_empty() {
+        let answers = conn.send(queries).await;
+        let n_answered = answers.len();
+        for (answer, sql) in answers.into_iter().zip(queries) {
+            found.push((answer?, sql));
+        }
+        queries = &queries[n_answered..];
+    }
+
+    let unexpected = |sql| {
         mysql_async::Error::Other(
             format!("unexpected NULL or column in the result of `{sql}`").into(),
         )
     };
+    let rows = found.into_iter().flat_map(|(rows, sql)| rows.into_iter().zip(repeat(sql)));
 
-    rows.into_iter().map(|row| T::from_row_opt(row).map_err(unexpected)).collect()
+    rows.map(|(row, sql)| T::from_row_opt(row).map_err(|_| unexpected(sql))).collect()
+}
+
+/// Executes one statement, and ignores its rows.
+///
+/// # Errors
+/// The statement fails.
+pub async fn execute(conn: &mut impl Reader, sql: &str) -> mysql_async::Result<()> {
+    rows::<Row>(conn, sql).await.map(drop)
 }
 
 /// The first of [`rows`].
-pub async fn first<T: FromRow>(conn: &mut Conn, sql: &str) -> mysql_async::Result<Option<T>> {
+pub async fn first<T: FromRow>(
+    conn: &mut impl Reader,
+    sql: &str,
+) -> mysql_async::Result<Option<T>> {
     Ok(rows(conn, sql).await?.into_iter().next())
 }
 
@@ -31,7 +65,7 @@ pub async fn first<T: FromRow>(conn: &mut Conn, sql: &str) -> mysql_async::Resul
 ///
 /// # Errors
 /// The query fails, or its row is missing or does not fit `T`.
-pub async fn one<T: FromRow>(conn: &mut Conn, sql: &str) -> mysql_async::Result<T> {
+pub async fn one<T: FromRow>(conn: &mut impl Reader, sql: &str) -> mysql_async::Result<T> {
     let missing = || mysql_async::Error::Other(format!("`{sql}` has returned no row").into());
     first(conn, sql).await?.ok_or_else(missing)
 }

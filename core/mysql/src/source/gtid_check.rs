@@ -46,13 +46,13 @@ pub async fn check(conn: &mut Conn, found: &ServerFacts, known: &[GtidSet]) -> R
 
     let verdict = match found.flavor {
         Flavor::MySql if !of_mysql.is_empty() => {
-            let executed = variable(conn, "gtid_executed").await?;
+            let executed = select(conn, "@@GLOBAL.gtid_executed").await?;
             let executed = mysql::Set::parse(&executed).map_err(|error| unreadable(&error))?;
             check_mysql_gtids(&of_mysql, &executed, &found.server_uuid)
         }
         Flavor::MariaDb if !of_mariadb.is_empty() => {
-            let mut has = last_of_each(&variable(conn, "gtid_binlog_state").await?)?;
-            has.extend(last_of_each(&variable(conn, "gtid_slave_pos").await?)?);
+            let both = "CONCAT_WS(',', @@GLOBAL.gtid_binlog_state, @@GLOBAL.gtid_slave_pos)";
+            let has = last_of_each(&select(conn, both).await?)?;
             check_mariadb_gtids(of_mariadb.iter(), &has)
         }
         Flavor::MySql | Flavor::MariaDb => GtidComparison::Has,
@@ -80,7 +80,7 @@ pub async fn stream_refusal(
 
     let mut replica = source.for_purpose(Purpose::Replication).replica(2 * LIMIT).await?;
     let read = async {
-        replica.prepare_mariadb(Some(position)).await?;
+        replica.prepare_mariadb(Some(position));
         // The id 0 ends no other stream, and the server does not wait for new events. See the MySQL
         // manual, "Specifying the mysqlbinlog Server ID".
         let start =
@@ -198,9 +198,9 @@ fn unreadable(error: &dyn fmt::Display) -> Report {
         .with_cause(error.to_string())
 }
 
-async fn variable(conn: &mut Conn, name: &str) -> Result<String, Report> {
+async fn select(conn: &mut Conn, expression: &str) -> Result<String, Report> {
     let asked: mysql_async::Result<Option<Option<String>>> =
-        conn.query_first(format!("SELECT @@GLOBAL.{name}")).await;
+        conn.query_first(format!("SELECT {expression}")).await;
     match asked.map_err(Error::query("read the source's GTIDs")) {
         Ok(text) => Ok(text.flatten().unwrap_or_default().replace('\n', "")),
         Err(error) => Err(Report::of(&error, error.retry())),

@@ -24,7 +24,7 @@ use self::{
     skip::{FIRST_OFFSET, Skip},
 };
 use crate::{
-    Connector, Error, Product, Result,
+    Connector, Error, Product, Result, ServerIdentity,
     connector::background::Login,
     wire::{END, NULL, OK, QUERY, handshake, packets::PacketStream},
 };
@@ -48,12 +48,22 @@ pub struct Replica {
     packets: PacketStream,
     /// The server, if it is a MariaDB, whose heartbeats may be missing.
     mariadb: Option<Connector>,
+    identity: Option<ServerIdentity>,
+    /// The assignments that [`Self::dump`] will make, in one statement.
+    assignments: Vec<String>,
 }
 
 impl Connector {
     /// Connects as a replica does; the server may be silent for `silence` at most. Fails after the
     /// connect timeout.
     pub async fn replica(&self, silence: Duration) -> Result<Replica> {
+        match self.spare_replica(silence).await {
+            Some(spare) => Ok(spare),
+            None => self.connect_replica(silence).await,
+        }
+    }
+
+    pub(crate) async fn connect_replica(&self, silence: Duration) -> Result<Replica> {
         let located = self.located().await?;
         let host = located.config().host.clone();
         let port = located.config().port;
@@ -75,7 +85,7 @@ impl Replica {
         let answer = handshake::connect(&login.config, silence).await;
         let packets = login.end(answer)?;
 
-        let mut replica = Self { packets, mariadb: None };
+        let mut replica = Self { packets, mariadb: None, identity: None, assignments: Vec::new() };
         let version = replica.ask("SELECT VERSION()").await.map_err(failed)?;
         let product = Product::of(&version.unwrap_or_default(), "");
         replica.mariadb = (product == Product::MariaDb).then(|| connector.clone());
@@ -157,31 +167,43 @@ impl Replica {
         }
     }
 
+    /// The server that answers on this connection. It is asked only once.
+    ///
+    /// # Errors
+    /// The query fails.
+    pub async fn identity(&mut self) -> mysql_async::Result<ServerIdentity> {
+        if let Some(known) = &self.identity {
+            return Ok(known.clone());
+        }
+
+        let found = ServerIdentity::of(&self.variables(&ServerIdentity::VARIABLES).await?);
+        Ok(self.identity.insert(found).clone())
+    }
+
+    /// Sets user variables for the stream, such as `@a = 1, @b = 2`.
+    pub fn set(&mut self, assignments: impl Into<String>) {
+        self.assignments.push(assignments.into());
+    }
+
     /// Prepares a stream of MariaDB, which begins after `position` if that is given.
-    pub async fn prepare_mariadb(
-        &mut self,
-        position: Option<&mariadb::Set>,
-    ) -> mysql_async::Result<()> {
+    pub fn prepare_mariadb(&mut self, position: Option<&mariadb::Set>) {
         // Without this capability, the server rewrites GTID events (`send_event_to_slave` in
         // `sql/sql_repl.cc`), and stops at XA transactions, because `Query_log_event::begin_event`
         // cannot rewrite a GTID event of their length.
-        self.execute("SET @mariadb_slave_capability = 4").await?;
+        self.set("@mariadb_slave_capability = 4");
         if let Some(position) = position {
-            self.execute(&format!("SET @slave_connect_state = '{position}'")).await?;
+            self.set(format!("@slave_connect_state = '{position}'"));
             // Otherwise a server that lacks this very GTID silently begins at the next higher
             // number. See the MariaDB manual, "Global Transaction ID", on strict mode.
-            self.execute("SET @slave_gtid_strict_mode = 1, @slave_gtid_ignore_duplicates = 0")
-                .await?;
+            self.set("@slave_gtid_strict_mode = 1, @slave_gtid_ignore_duplicates = 0");
         }
-
-        Ok(())
     }
 
     /// Registers as a replica and asks for events.
     pub async fn dump(mut self, server_id: u32, begin: &DumpStart) -> mysql_async::Result<Events> {
         // the server shall send checksums as they are in its files
-        self.execute("SET @master_binlog_checksum = 'ALL', @source_binlog_checksum = 'ALL'")
-            .await?;
+        self.set("@master_binlog_checksum = 'ALL', @source_binlog_checksum = 'ALL'");
+        self.execute(&format!("SET {}", self.assignments.join(", "))).await?;
 
         let mut register = Vec::new();
         ComRegisterSlave::new(server_id).serialize(&mut register);

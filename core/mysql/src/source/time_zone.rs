@@ -18,7 +18,7 @@ use jiff::{
 };
 use mysql_async::{Conn, prelude::Queryable};
 
-use crate::{Error, Result, ServerIdentity, facts, query::typed};
+use crate::{Error, Result, ServerFacts, ServerIdentity, query::typed};
 
 const DOING: &str = "ask the source for its time zone";
 const WEEK: i64 = 7 * 24 * 3600;
@@ -43,9 +43,8 @@ type Sample = (Timestamp, i32);
 
 /// Names of the time zone of the server's machine; all of them mean the same. If its offset never
 /// changes, the result is this offset, which every server knows. If no known zone matches, it is
-/// the current offset.
-pub async fn system_time_zone(conn: &mut Conn) -> Result<Vec<String>> {
-    let server = facts(conn).await?;
+/// the current offset. `server` describes `conn`, which must have the time zone UTC.
+pub async fn system_time_zone(conn: &mut Conn, server: &ServerFacts) -> Result<Vec<String>> {
     let abbreviation: Option<Option<String>> =
         typed::first(conn, "SELECT @@system_time_zone").await.map_err(Error::query(DOING))?;
     let key = (server.identity(), server.server_start, abbreviation.flatten());
@@ -76,6 +75,8 @@ async fn compare_offsets(conn: &mut Conn) -> Result<Vec<String>> {
                 .filter_map(|(timestamp, text)| sample(*timestamp, text)),
         );
     }
+
+    conn.query_drop("SET SESSION time_zone = '+00:00'").await.map_err(Error::query(DOING))?;
 
     let names = names(&samples);
     if !names.is_empty() {

@@ -30,9 +30,13 @@ use tracing::warn;
 use crate::Round;
 
 impl Round<'_> {
-    pub(super) async fn discard_dm_load(&mut self, conn: &mut Conn) -> Result<(), EarlyEnd> {
+    pub(super) async fn discard_dm_load(
+        &mut self,
+        conn: &mut Conn,
+        handover: Option<Handover>,
+    ) -> Result<(), EarlyEnd> {
         let target = &self.ownership.target;
-        let Some(handover) = task_fact::handover(conn, target).await? else { return Ok(()) };
+        let Some(handover) = handover else { return Ok(()) };
         let Handover::Load { emptied } = &handover else { return Ok(()) };
 
         // If the original DM's checkpoint no longer matches the handover, that DM has continued to

@@ -18,10 +18,10 @@ use dm_ddl::table::Table;
 use dm_fence::{DdlEffect, Intent, IntentState};
 use dm_insight::explain::IndexBuild;
 use dm_model::{BinlogPosition, TableName};
-use dm_mysql::{Purpose, schema};
+use dm_mysql::{Purpose, Reader, schema};
 use dm_store::fence::{
-    DdlPiece, DdlSettings, FenceTarget, RunningDdl, activity::Activity, deferred_index,
-    deferred_index::INTENT_NUMBER,
+    DdlPiece, DdlSettings, FenceTarget, RunningDdl, TakeoverReport, activity::Activity,
+    deferred_index, deferred_index::INTENT_NUMBER,
 };
 use dm_subtask::{
     end::EarlyEnd,
@@ -30,7 +30,6 @@ use dm_subtask::{
     status::{IndexesView, StatusCell, UnitView},
     target::writer::{WriteRefusal, Writer},
 };
-use mysql_async::Conn;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -149,9 +148,17 @@ impl PendingIndexes {
     }
 
     /// Reads what earlier owners have left. `intents` are those that the takeover found.
-    pub(super) async fn load(&self, conn: &mut Conn, intents: &[Intent]) -> Result<(), Error> {
+    pub(crate) async fn load(
+        &self,
+        conn: &mut impl Reader,
+        takeover: &TakeoverReport,
+    ) -> Result<(), Error> {
+        if takeover.facts.is_tidb {
+            return Ok(());
+        }
+
         // An intent without a row is cancelled and removed like a table that lacks no index.
-        for intent in intents.iter().filter(|it| it.transaction == INTENT_NUMBER) {
+        for intent in takeover.taken.intents.iter().filter(|it| it.transaction == INTENT_NUMBER) {
             self.update(&intent.target, |pending| {
                 (pending.piece, pending.state) = (intent.piece, BuildState::Waiting);
                 pending.sent = (intent.state == IntentState::Sent).then(|| intent.clone());

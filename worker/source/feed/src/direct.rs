@@ -72,18 +72,16 @@ impl<'a> Dump<'a> {
     /// Opens the stream. If the server does not have `start`, reading the first event fails.
     pub async fn open(self, start: &DumpStart) -> Result<Events, OpenError> {
         let mut replica = self.connect().await?;
-        let sql = format!(
-            "SET @master_heartbeat_period = {0}, @source_heartbeat_period = {0}",
+        replica.set(format!(
+            "@master_heartbeat_period = {0}, @source_heartbeat_period = {0}",
             self.heartbeat.as_nanos()
-        );
-        replica.execute(&sql).await.map_err(OpenError::Request)?;
+        ));
 
         if self.flavor == Flavor::MariaDb {
-            replica.prepare_mariadb(self.mariadb_gtids).await.map_err(OpenError::Request)?;
+            replica.prepare_mariadb(self.mariadb_gtids);
         } else {
             let uuid = &self.replica_uuid;
-            let sql = format!("SET @slave_uuid = '{uuid}', @replica_uuid = '{uuid}'");
-            replica.execute(&sql).await.map_err(OpenError::Request)?;
+            replica.set(format!("@slave_uuid = '{uuid}', @replica_uuid = '{uuid}'"));
         }
 
         replica.dump(self.server_id, start).await.map_err(OpenError::Request)
@@ -100,9 +98,7 @@ impl<'a> Dump<'a> {
         let source = self.source.for_purpose(Purpose::Replication);
         let mut replica =
             Box::pin(source.replica(self.silence)).await.map_err(OpenError::Connect)?;
-        let variables =
-            replica.variables(&ServerIdentity::VARIABLES).await.map_err(OpenError::Request)?;
-        if ServerIdentity::of(&variables) == self.server {
+        if replica.identity().await.map_err(OpenError::Request)? == self.server {
             Ok(replica)
         } else {
             Err(OpenError::OtherServer)

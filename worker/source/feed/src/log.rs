@@ -21,7 +21,7 @@ use dm_model::{
     error::{Report, Retry},
     gtid::mysql,
 };
-use dm_mysql::{Connector, Purpose, ServerFacts, facts, gtid_check, schema};
+use dm_mysql::{Connector, Purpose, ServerFacts, gtid_check, schema};
 use futures::future::BoxFuture;
 use mysql_async::{GnoInterval, Sid};
 use tokio::{
@@ -104,6 +104,11 @@ impl BinlogRequest {
     pub fn gtids(&self) -> Option<&GtidSet> {
         if self.by_gtid { self.location.gtid.as_ref() } else { None }
     }
+}
+
+/// Logs in now for a later [`read`]; see [`Connector::log_in_ahead`].
+pub fn log_in_ahead(source: &Connector) {
+    source.log_in_replica_ahead(SILENCE);
 }
 
 /// Reads until the stream ends or the driver has ended. The last message is `Ended`.
@@ -245,14 +250,14 @@ async fn open_relay(
 
 /// Checks that the source has all GTIDs that were already applied.
 async fn check(request: &BinlogRequest) -> Result<ServerFacts, Report> {
-    let mut conn = request.source.for_purpose(Purpose::Check).connect().await.map_err(of_ours)?;
-    let found = facts(&mut conn).await.map_err(of_ours)?;
+    let mut conn = request.source.for_purpose(Purpose::Check).borrow().await.map_err(of_ours)?;
+    let found = conn.facts().await.map_err(of_ours)?;
     if let Some(read) = request.gtids() {
         let known: Vec<GtidSet> = [read].into_iter().chain(&request.above).cloned().collect();
         gtid_check::check(&mut conn, &found, &known).await?;
     }
 
-    let _ = conn.disconnect().await;
+    conn.give_back().await;
     if request.only_server.as_ref().is_some_and(|server| *server != found.server_uuid) {
         let message = "the source is another server, so its errant GTIDs must be checked again";
         return Err(Report::new(gtid_check::MISSING, Retry::Backoff, message)

@@ -14,7 +14,7 @@ use dm_model::{
     error::{Class, Code, Level, Report, Retry, Scope},
     server::galera::Node,
 };
-use dm_mysql::{Connector, Purpose, ServerFacts, facts, schema};
+use dm_mysql::{Borrowed, Connector, Purpose, ServerFacts, schema, time_zone::system_time_zone};
 use dm_runtime::shared::Answers;
 use mysql_async::Conn;
 
@@ -33,7 +33,7 @@ pub const NO_BINLOG: Code = Code::new(
 /// nobody gets an answer from before its own call.
 static DESCRIPTIONS: Answers<DbConfig, Description> = Answers::new();
 
-type Description = (Arc<dm_ddl::Capabilities>, SourceCharsets, ServerFacts);
+type Description = (Arc<dm_ddl::Capabilities>, SourceCharsets, Vec<String>, ServerFacts);
 
 /// The server's UUID and its binlog files. Every start asks for them.
 static LOG_FILES: Answers<DbConfig, (String, Vec<schema::BinlogFile>)> = Answers::new();
@@ -59,6 +59,8 @@ pub struct Source {
     pub flavor: Flavor,
     pub charsets: SourceCharsets,
     pub capabilities: Arc<dm_ddl::Capabilities>,
+    /// Names of the time zone that the server calls `SYSTEM`.
+    pub system_zone: Vec<String>,
     pub relay: Option<Arc<dyn RelayLog>>,
     /// The server to which file names and offsets refer, if that may be a former one.
     server: Option<String>,
@@ -75,27 +77,46 @@ impl Source {
         relay: impl RelayLog + 'static,
     ) -> dm_mysql::Result<Self> {
         let connector = Connector::new(&config.from, Purpose::SourceRead);
-        let (capabilities, charsets, facts) = if config.mode.has_source() {
-            let described = DESCRIPTIONS.get(
-                config.from.clone(),
-                Duration::ZERO,
-                Box::pin(describe(&connector)),
-            );
+        Self::connect_with(connector, config, cluster, relay, &|_| ()).await
+    }
+
+    /// As [`Self::connect`], with a connector for `config.from`. `on_flavor` gets the source's
+    /// flavor as soon as that is known, and possibly again.
+    ///
+    /// # Errors
+    /// The login or a query fails.
+    pub async fn connect_with(
+        connector: Connector,
+        config: &SubtaskConfig,
+        cluster: &ClusterId,
+        relay: impl RelayLog + 'static,
+        on_flavor: &(impl Fn(Flavor) + Sync),
+    ) -> dm_mysql::Result<Self> {
+        let flavor_of = |facts: &ServerFacts| config.flavor.unwrap_or(facts.flavor);
+        let (capabilities, charsets, system_zone, facts) = if config.mode.has_source() {
+            let ask = Box::pin(async {
+                let mut conn = connector.for_purpose(Purpose::Check).borrow().await?;
+                on_flavor(flavor_of(&conn.facts().await?));
+                describe(conn).await
+            });
+            let described = DESCRIPTIONS.get(config.from.clone(), Duration::ZERO, ask);
             Arc::unwrap_or_clone(described.await?)
         } else {
             let facts = ServerFacts::offline(config.flavor);
             (
                 Arc::new(dm_mysql::capabilities::of_offline_source(&facts)),
                 SourceCharsets::default(),
+                Vec::new(),
                 facts,
             )
         };
 
+        on_flavor(flavor_of(&facts));
         let connector =
             if facts.galera.is_some() { connector.after_reading(facts.node()) } else { connector };
 
         Ok(Self {
-            flavor: config.flavor.unwrap_or(facts.flavor),
+            flavor: flavor_of(&facts),
             by_gtid: config.enable_gtid,
             replica_id: ReplicaId::new(cluster.as_str(), &config.id),
             relay: Some(Arc::new(relay)),
@@ -109,6 +130,7 @@ impl Source {
             facts,
             charsets,
             capabilities,
+            system_zone,
         })
     }
 
@@ -143,6 +165,14 @@ impl Source {
     /// A connection for queries.
     pub async fn check_connection(&self) -> dm_mysql::Result<Conn> {
         self.connector.for_purpose(Purpose::Check).connect().await
+    }
+
+    /// As [`Self::check_connection`], for a step of a start.
+    ///
+    /// # Errors
+    /// The login fails.
+    pub async fn borrow_connection(&self) -> dm_mysql::Result<Borrowed> {
+        self.connector.for_purpose(Purpose::Check).borrow().await
     }
 
     /// The request to replicate from `location`. `above`: GTIDs that the target has beyond that
@@ -219,10 +249,9 @@ impl Source {
     /// The server does not list its files.
     pub async fn log_listing(&self) -> Result<LogListing, Report> {
         let ask = Box::pin(async {
-            let mut conn = self.check_connection().await?;
-            let answer =
-                (facts(&mut conn).await?.server_uuid, schema::binary_logs(&mut conn).await?);
-            let _ = conn.disconnect().await;
+            let mut conn = self.borrow_connection().await?;
+            let answer = (conn.facts().await?.server_uuid, schema::binary_logs(&mut conn).await?);
+            conn.give_back().await;
             Ok::<_, dm_mysql::Error>(answer)
         });
 
@@ -250,13 +279,12 @@ impl Source {
     }
 }
 
-async fn describe(source: &Connector) -> dm_mysql::Result<Description> {
-    let mut conn = source.for_purpose(Purpose::Check).connect().await?;
-    let facts = facts(&mut conn).await?;
-    let capabilities = dm_mysql::capabilities::of_source(&mut conn, &facts).await;
-    let charsets = charsets::read(&mut conn).await;
+async fn describe(mut conn: Borrowed) -> dm_mysql::Result<Description> {
+    let facts = conn.facts().await?;
+    let capabilities = dm_mysql::capabilities::of_source(&mut conn, &facts).await?;
+    let charsets = charsets::read(&mut conn).await?;
+    let system_zone = Box::pin(system_time_zone(&mut conn, &facts)).await?;
+    conn.give_back().await;
 
-    // if the connection does not close, the server ends it
-    let _ = conn.disconnect().await;
-    Ok((Arc::new(capabilities?), charsets?, facts))
+    Ok((Arc::new(capabilities), charsets, system_zone, facts))
 }

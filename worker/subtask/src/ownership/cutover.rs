@@ -9,15 +9,15 @@ use std::time::Duration;
 use dm_config::SubtaskConfig;
 use dm_fence::primary::{ServerAnswers, Side};
 use dm_model::error::Report;
+use dm_mysql::Reader;
 use dm_store::primary::{Row, has_ended};
-use mysql_async::Conn;
 
 /// How long the refusal waits for a server, in order to name the primary.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// `None` if the subtask may write to the target, to which `conn` is connected. Only reads.
 pub(super) async fn refusal(
-    conn: &mut Conn,
+    conn: &mut impl Reader,
     config: &SubtaskConfig,
 ) -> dm_mysql::Result<Option<Report>> {
     if !has_ended(conn, &config.meta_schema, &config.id).await? {

@@ -4,7 +4,10 @@
 //! that every later owner applies the rule too.
 
 use dm_fence::source_position::SourcePosition;
-use dm_model::error::{Report, Retry};
+use dm_model::{
+    error::{Report, Retry},
+    server::galera::Node,
+};
 use dm_store::{
     fence::task_fact::{self, Fact},
     source_position,
@@ -14,13 +17,16 @@ use mysql_async::Conn;
 use crate::{end::EarlyEnd, ownership::Ownership};
 
 /// Binds the source's connections to the subtask's node, if it has one. Returns the fact that must
-/// be stored before anything is read. `conn` leads to the target.
+/// be stored before anything is read. `conn` leads to the target, which has `stored`.
 ///
 /// # Errors
 /// 63740 if another node answers.
-pub async fn bind(conn: &mut Conn, ownership: &mut Ownership) -> Result<Option<Fact>, EarlyEnd> {
+pub async fn bind(
+    conn: &mut Conn,
+    ownership: &mut Ownership,
+    stored: Option<Node>,
+) -> Result<Option<Fact>, EarlyEnd> {
     let found = ownership.source.facts.node();
-    let stored = task_fact::galera_node(conn, &ownership.config).await?;
     if (stored.is_none() && !found.has_own_gtids) || !ownership.config.mode.has_source() {
         return Ok(None);
     }

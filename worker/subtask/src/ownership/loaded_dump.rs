@@ -14,9 +14,8 @@ use dm_model::{
     error::{Chain, Class, Code, Level, Report, Retry, Scope},
     shell_word,
 };
-use dm_mysql::{Connector, Purpose, facts};
+use dm_mysql::{Connector, Purpose, Reader, facts};
 use dm_store::fence::{FenceTarget, marker};
-use mysql_async::Conn;
 use tracing::warn;
 
 use crate::{end::EarlyEnd, status::StatusCell};
@@ -41,7 +40,7 @@ pub(super) struct Markers {
 
 impl Markers {
     pub(super) async fn read(
-        conn: &mut Conn,
+        conn: &mut impl Reader,
         target: &FenceTarget,
         cell: &StatusCell,
     ) -> dm_mysql::Result<Self> {
@@ -91,9 +90,9 @@ impl Markers {
     ) -> Result<(), EarlyEnd> {
         // The history can only lead to a refusal, which has been ruled out.
         if evaluate(&self.found, &server, History::New) == MarkerVerdict::Replace {
-            let mut conn = target.connector().connect().await?;
+            let mut conn = target.connector().borrow().await?;
             marker::replace(&mut conn, target, &server, &self.found).await?;
-            let _closed = conn.disconnect().await;
+            conn.give_back().await;
         }
 
         cell.update(|view| view.ownership.last_server = Some(server));

@@ -4,6 +4,8 @@
 //! The choice is made before the first row, and stored in the target. It must not change later,
 //! because a table that was left out has missed its changes.
 
+use std::collections::BTreeSet;
+
 use dm_config::subtask::Rules;
 use dm_model::{
     TableName,
@@ -16,16 +18,19 @@ use mysql_async::Conn;
 use crate::{end::EarlyEnd, ownership::Ownership, target::writer::WriteRefusal};
 
 /// Gives the ownership its real tables, and chooses them if the subtask is new. `conn` leads to the
-/// target. No applier may run yet.
+/// target, which has `stored`. No applier may run yet.
 ///
 /// # Errors
 /// A server fails, or a new task without a cutover would leave out a table.
-pub async fn recall(conn: &mut Conn, ownership: &mut Ownership) -> Result<(), EarlyEnd> {
+pub async fn recall(
+    conn: &mut Conn,
+    ownership: &mut Ownership,
+    stored: BTreeSet<TableName>,
+) -> Result<(), EarlyEnd> {
     if ownership.online_ddl.is_none() || !ownership.config.mode.has_source() {
         return Ok(());
     }
 
-    let stored = task_fact::real_tables(conn, &ownership.config).await?;
     ownership.config.real_tables.clone_from(&stored);
 
     // A copy stores its rules with its first plan.

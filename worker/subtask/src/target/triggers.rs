@@ -12,8 +12,7 @@ use dm_model::{
     error::{Class, Code, Coded, Level, Scope},
     human,
 };
-use dm_mysql::{SelectedSchemas, ServerFacts};
-use mysql_async::Conn;
+use dm_mysql::{Reader, SelectedSchemas, ServerFacts};
 
 const TRIGGERS: Code = Code::new(
     60055,
@@ -48,7 +47,7 @@ fn named(triggers: &[(TableName, TableName)]) -> String {
 /// The triggers of these tables; `None` when there are none. `conn` is connected to the target,
 /// which `server` describes.
 pub async fn find(
-    conn: &mut Conn,
+    conn: &mut impl Reader,
     targets: &BTreeSet<TableName>,
     server: &ServerFacts,
 ) -> dm_mysql::Result<Option<Triggers>> {

@@ -14,18 +14,22 @@ use dm_ddl::effects::Effect;
 use dm_feed::Source;
 use dm_fence::SequenceNumber;
 use dm_model::{BinlogPosition, Location, TableName, error::Report};
-use dm_mysql::{Connector, Purpose};
 use dm_replication::{
     engine::{Config, Input},
     source::xa::{UnknownCommit, Xid},
     tables::sharing::TargetObject,
 };
 use dm_runtime::Tasks;
+use dm_schema::StoredTableDef;
 use dm_subtask::ownership::Ownership;
 use mysql_async::Conn;
 use tokio::sync::mpsc;
 
-use super::{prepare_search, xa_archive};
+use super::{
+    prepare_search,
+    read_ahead::{ReadAhead, SchemaChanges},
+    xa_archive,
+};
 use crate::{look_ahead::LogAhead, sharing, table_defs, table_defs::TableDefReader};
 
 /// Capacity of the channel from the resolvers to the driver. A resolver waits while it is full.
@@ -96,6 +100,9 @@ pub(super) struct Lookups {
     context: Context,
     queues: BTreeMap<QueueId, mpsc::UnboundedSender<Lookup>>,
     answers: mpsc::Receiver<Answer>,
+    /// `None` once the resolver of schemas has it.
+    read_ahead: Option<ReadAhead>,
+    schema_changes: SchemaChanges,
 }
 
 /// What all resolvers share.
@@ -108,9 +115,18 @@ struct Context {
 }
 
 impl Lookups {
-    pub(super) fn new(ownership: Arc<Ownership>, source: Source, config: Arc<Config>) -> Self {
+    pub(super) fn new(
+        ownership: Arc<Ownership>,
+        source: Source,
+        config: Arc<Config>,
+        table_defs: &[StoredTableDef],
+    ) -> Self {
         let (answers_tx, answers) = mpsc::channel(ANSWER_QUEUE);
+        let schema_changes = SchemaChanges::default();
+
         Self {
+            read_ahead: Some(ReadAhead::new(&config, table_defs, schema_changes.clone())),
+            schema_changes,
             context: Context { ownership, source, config, answers: answers_tx },
             queues: BTreeMap::new(),
             answers,
@@ -122,12 +138,18 @@ impl Lookups {
         let queue = self.queues.entry(lookup.queue_id()).or_insert_with(|| {
             let (lookups_tx, lookups) = mpsc::unbounded_channel();
             let answers = self.context.answers.clone();
-            let resolver = Resolver::new(self.context.clone());
+            let read_ahead = if lookup.reads_schema() { self.read_ahead.take() } else { None };
+            let resolver = Resolver::new(self.context.clone(), read_ahead.unwrap_or_default());
             tasks.spawn("lookup", until_closed(answers, Box::pin(resolver.serve(lookups))));
             lookups_tx
         });
         // A resolver lives as long as `self`.
         let _ = queue.send(lookup);
+    }
+
+    /// Call it before the engine learns of anything that may have changed a target table.
+    pub(super) fn on_schema_change(&self) {
+        self.schema_changes.add();
     }
 
     /// Cancel safe.
@@ -151,18 +173,17 @@ struct Resolver {
     context: Context,
     source: TableDefReader,
     target: TableDefReader,
+    read_ahead: ReadAhead,
     log: LogAhead,
     archive: Option<Conn>,
 }
 
 impl Resolver {
-    fn new(context: Context) -> Self {
+    fn new(context: Context, read_ahead: ReadAhead) -> Self {
         Self {
             source: TableDefReader::new(context.ownership.source.connector.clone()),
-            target: TableDefReader::new(Connector::new(
-                &context.ownership.config.target,
-                Purpose::Check,
-            )),
+            target: TableDefReader::new(context.ownership.target.connector().clone()),
+            read_ahead,
             log: LogAhead::new(context.source.clone(), Arc::clone(&context.config)),
             archive: None,
             context,
@@ -178,7 +199,7 @@ impl Resolver {
 
     /// Errors of `send` are ignored, because [`until_closed`] cancels the resolver then.
     async fn answer(&mut self, lookups: Vec<Lookup>) {
-        let Self { context, source, target, log, archive } = self;
+        let Self { context, source, target, read_ahead, log, archive } = self;
         let mut objects = Vec::new();
         for lookup in lookups {
             let answer = if lookup.reads_schema() { Answer::Schema } else { Answer::Other };
@@ -196,7 +217,10 @@ impl Resolver {
                 Lookup::Consequences { effect, from, server_uuid } => {
                     table_defs::consequences_of(source, log, effect, (&from, &server_uuid)).await
                 }
-                Lookup::TargetTable { table } => table_defs::of_target(target, table).await,
+                Lookup::TargetTable { table } => {
+                    let text = read_ahead.read_text(target, &table).await;
+                    text.and_then(|text| table_defs::of_target(table, text))
+                }
                 Lookup::Archived { number, xid } => {
                     xa_archive::read(&context.ownership.target, archive, number, &xid)
                         .await

@@ -12,8 +12,8 @@ use std::{convert::Infallible, future::pending, time::Duration};
 
 use dm_feed::log_end::LogEnd;
 use dm_fence::{
-    ProgressRow, StreamId,
-    errant::{Adjustment, Record},
+    ProgressRow, StreamId, TableProgress,
+    errant::{Adjustment, Record, Server},
 };
 use dm_model::{
     Flavor, GtidSet,
@@ -23,43 +23,97 @@ use dm_model::{
 use dm_mysql::{
     Purpose,
     connector::background,
-    facts,
     gtid_check::MISSING,
     replica_status::{self, Replication},
 };
 use dm_store::{errant, fence::SqlWrite, validation::ValidationStore};
 use dm_subtask::{end::EarlyEnd, ownership::Ownership};
+use mysql_async::Conn;
 use tokio::time::{Instant, timeout};
 use tracing::warn;
 
-use super::{EngineStart, unlogged::stored_rows};
+use super::{
+    EngineStart,
+    unlogged::{self, stored_rows},
+};
 use crate::{idle_row, table_defs};
 
 /// How often a replica is identified again, because its address may lead to another one by now.
 const ROLE_PERIOD: Duration = Duration::from_secs(60);
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 
-/// Makes all positions fit the source's current server, and records whether that is a replica.
+/// The target's positions, and its record of errant GTIDs.
+pub(super) struct Stored {
+    streams: Vec<TableProgress>,
+    record: Record,
+}
+
+/// What [`adjust`] compares. It holds until a position is written.
+pub(super) struct Reading {
+    stored: Stored,
+    server: Option<Server>,
+    is_replica: bool,
+    /// The source's `gtid_purged`.
+    pub(super) purged: GtidSet,
+}
+
+impl Stored {
+    /// `conn` leads to the target.
+    pub(super) async fn read(conn: &mut Conn, ownership: &Ownership) -> dm_mysql::Result<Self> {
+        let Ownership { target, config, .. } = ownership;
+        let streams = errant::streams(conn, target).await?;
+        Ok(Self { streams, record: errant::load(conn, target, config).await? })
+    }
+}
+
+impl Reading {
+    /// Asks the source, on two connections at once.
+    pub(super) async fn with_source(
+        ownership: &Ownership,
+        stored: Stored,
+    ) -> dm_mysql::Result<Self> {
+        let source = &ownership.source;
+        // The role is stored under the server's name, so both must come from one connection.
+        let of_server = async {
+            let mut conn = source.borrow_connection().await?;
+            let found = conn.facts().await?;
+            let server = errant::server(&mut conn, &found).await?;
+            let replication = replica_status::replication(&mut conn, &found).await?;
+            conn.give_back().await;
+            Ok((server, replication != Replication::None))
+        };
+
+        let ((server, is_replica), purged) =
+            futures::try_join!(of_server, unlogged::purged(source))?;
+        Ok(Self { stored, server, is_replica, purged })
+    }
+}
+
+/// Makes all positions fit the source's current server, and records whether that is a replica. It
+/// reads both servers, unless that was done already.
 ///
 /// # Errors
 /// 60032 if errant GTIDs cannot be removed, as for all GTIDs that another server may still have.
-pub(super) async fn adjust(ownership: &Ownership, start: &mut EngineStart) -> Result<(), EarlyEnd> {
-    let Ownership { target, config, source, .. } = ownership;
+pub(super) async fn adjust(
+    ownership: &Ownership,
+    start: &mut EngineStart,
+    reading: Option<Reading>,
+) -> Result<(), EarlyEnd> {
+    let Ownership { target, config, .. } = ownership;
     if !matches!(start.resume.location.gtid, Some(GtidSet::MySql(_))) {
         return Ok(());
     }
 
-    let mut conn = source.check_connection().await?;
-    let found = facts(&mut conn).await?;
-    let server = errant::server(&mut conn, &found).await?;
-    let is_replica = replica_status::replication(&mut conn, &found).await? != Replication::None;
-    let _closed = conn.disconnect().await;
+    let Reading { stored: Stored { streams, record: stored }, server, is_replica, .. } =
+        if let Some(reading) = reading {
+            reading
+        } else {
+            let mut conn = target.connector().for_purpose(Purpose::Check).borrow().await?;
+            let stored = Stored::read(&mut conn, ownership).await?;
+            conn.give_back().await;
+            Reading::with_source(ownership, stored).await?
+        };
     let Some(server) = server else { return Ok(()) };
-
-    let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
-    let streams = errant::streams(&mut conn, target).await?;
-    let stored = errant::load(&mut conn, target, config).await?;
-    let _closed = conn.disconnect().await;
 
     let mut record = stored
         .plan(&streams, &server, &config.accepted_errant_gtids)
@@ -120,9 +174,9 @@ pub(crate) async fn watch_role(ownership: &Ownership) -> Infallible {
 /// Life Cycle".
 pub(super) async fn forget(ownership: &Ownership, start: &mut EngineStart) -> Result<(), EarlyEnd> {
     let Ownership { target, config, .. } = ownership;
-    let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
+    let mut conn = target.connector().for_purpose(Purpose::Check).borrow().await?;
     let stored = errant::load(&mut conn, target, config).await?;
-    let _closed = conn.disconnect().await;
+    conn.give_back().await;
 
     if stored != Record::default() {
         write(ownership, start, &[errant::put(target, config, &Record::default())]).await?;
@@ -133,7 +187,7 @@ pub(super) async fn forget(ownership: &Ownership, start: &mut EngineStart) -> Re
 /// The UUID of the source's server, and whether it is a replica.
 async fn role(ownership: &Ownership) -> dm_mysql::Result<(String, bool)> {
     let mut conn = ownership.source.check_connection().await?;
-    let found = facts(&mut conn).await?;
+    let found = dm_mysql::facts(&mut conn).await?;
     let replication = replica_status::replication(&mut conn, &found).await?;
     let _closed = conn.disconnect().await;
 

@@ -12,9 +12,8 @@ use dm_model::{
     error::{Coded, Report, Retry},
 };
 use dm_mysql::{
-    facts, foreign_keys,
+    Borrowed, foreign_keys,
     schema::{self, TableEntry},
-    time_zone::system_time_zone,
 };
 use dm_replication::{
     engine::{Merges, Views},
@@ -25,7 +24,6 @@ use dm_subtask::{
     end::{EarlyEnd, Failure},
     ownership::Ownership,
 };
-use mysql_async::Conn;
 
 /// The recent listings, by the source's connection settings and by whether they include foreign
 /// keys. MariaDB and MySQL 5.7 open every table to list foreign keys, so subtasks that start
@@ -43,8 +41,6 @@ pub(crate) struct SourceTables {
     /// The tables that have foreign keys. They are listed only if replication applies cascades or
     /// merges shards.
     pub(crate) children: Vec<TableName>,
-    /// Names of the time zone that the source calls `SYSTEM`.
-    pub(super) source_zone: Vec<String>,
     /// Which names belong to views, and which to tables.
     pub(crate) views: Views,
 }
@@ -56,7 +52,6 @@ struct Catalog {
     entries: Vec<TableEntry>,
     views: Views,
     children: Vec<TableName>,
-    source_zone: Vec<String>,
 }
 
 impl Catalog {
@@ -65,20 +60,17 @@ impl Catalog {
         let needs_foreign_keys = ownership.applies_cascades() || ownership.config.is_sharded();
         let key = (ownership.source.connector.config().clone(), needs_foreign_keys);
         let read = Box::pin(async {
-            // Errors are returned only after the disconnect, so that the server does not count an
-            // aborted connection. See the MySQL manual, "Communication Errors and Aborted
-            // Connections".
-            let mut conn = ownership.source.check_connection().await?;
-            let catalog = Self::list(&mut conn, needs_foreign_keys).await;
-            let _closed = conn.disconnect().await;
-            catalog
+            let mut conn = ownership.source.borrow_connection().await?;
+            let catalog = Self::list(&mut conn, needs_foreign_keys).await?;
+            conn.give_back().await;
+            Ok(catalog)
         });
 
         CATALOGS.get(key, max_age, read).await
     }
 
-    async fn list(conn: &mut Conn, needs_foreign_keys: bool) -> dm_mysql::Result<Self> {
-        let server = facts(conn).await?;
+    async fn list(conn: &mut Borrowed, needs_foreign_keys: bool) -> dm_mysql::Result<Self> {
+        let server = conn.facts().await?;
 
         // A task that only copies may lack the privilege for this.
         let end = schema::binlog_end_position(conn, &server).await.ok().flatten();
@@ -86,11 +78,10 @@ impl Catalog {
             end.map(|position| BinlogEnd { server_uuid: server.server_uuid, position });
 
         let entries = schema::table_names(conn).await?;
-        let source_zone = system_time_zone(conn).await?;
         let children =
             if needs_foreign_keys { foreign_keys::children(conn).await? } else { Vec::new() };
         let views = Views::new(entries.iter().map(|entry| (entry.name.clone(), entry.is_view())));
-        Ok(Self { listed_after, entries, views, children, source_zone })
+        Ok(Self { listed_after, entries, views, children })
     }
 }
 
@@ -151,7 +142,7 @@ impl SourceTables {
     /// Applies the task's rules to the catalog.
     fn select(ownership: &Ownership, catalog: &Catalog) -> Result<Self, EarlyEnd> {
         let Ownership { config, rules, context, .. } = ownership;
-        let Catalog { entries, views, children, source_zone, .. } = catalog;
+        let Catalog { entries, views, children, .. } = catalog;
         let mut replicated = Vec::new();
         let mut targets = Vec::new();
 
@@ -177,10 +168,9 @@ impl SourceTables {
 
         let targets: BTreeSet<_> = targets.into_iter().collect();
         let children = children.clone();
-        let source_zone = source_zone.clone();
         let views = views.clone();
 
-        Ok(Self { replicated, merges, targets, children, source_zone, views })
+        Ok(Self { replicated, merges, targets, children, views })
     }
 }
 

@@ -12,13 +12,13 @@
 use std::{future::pending, time::Duration};
 
 use dm_config::SubtaskConfig;
-use dm_feed::log_end::LogEnd;
+use dm_feed::{Source, log_end::LogEnd};
 use dm_fence::{ProgressRow, Resume, StreamId};
 use dm_model::{
     Flavor, GtidSet, Location,
     error::{Class, Code, Level, Report, Retry, Scope},
 };
-use dm_mysql::{Purpose, binlog_gap::BinlogSettings, connector::background, facts, schema};
+use dm_mysql::{Purpose, binlog_gap::BinlogSettings, connector::background, schema};
 use dm_replication::{name_case::Spelling, tables::table_list};
 use dm_store::fence::{SqlWrite, stream, table_check};
 use dm_subtask::{
@@ -88,7 +88,17 @@ pub(crate) async fn explain(ownership: &Ownership, end: EarlyEnd) -> EarlyEnd {
 
 /// Adds the unlogged GTIDs, if there are any, to all locations: streams can only meet if their sets
 /// are equal. The main stream comes last, so the next start repeats an interrupted attempt.
-pub(super) async fn adopt(ownership: &Ownership, start: &mut EngineStart) -> Result<(), EarlyEnd> {
+/// `known` is the result of [`purged`], if this start has one.
+pub(super) async fn adopt(
+    ownership: &Ownership,
+    start: &mut EngineStart,
+    known: Option<GtidSet>,
+) -> Result<(), EarlyEnd> {
+    if let (Some(purged), Some(read)) = (known, &start.resume.location.gtid)
+        && purged.minus(read).is_empty()
+    {
+        return Ok(());
+    }
     let Some(gtids) = find(ownership, &start.resume).await? else { return Ok(()) };
 
     let mut statements = if ignores(&ownership.config, "gtid_purged") {
@@ -119,6 +129,15 @@ pub(super) async fn adopt(ownership: &Ownership, start: &mut EngineStart) -> Res
     Ok(())
 }
 
+/// The `gtid_purged` of a MySQL.
+pub(super) async fn purged(source: &Source) -> dm_mysql::Result<GtidSet> {
+    let mut conn = source.borrow_connection().await?;
+    let purged = schema::gtid_purged(&mut conn, Flavor::MySql).await?;
+    conn.give_back().await;
+
+    Ok(purged)
+}
+
 /// The request to take over again, if the source has unlogged GTIDs. `None` also if a server does
 /// not answer, which replication reports by itself.
 async fn restart(ownership: &Ownership) -> Option<EarlyEnd> {
@@ -137,12 +156,12 @@ async fn restart(ownership: &Ownership) -> Option<EarlyEnd> {
 async fn find(ownership: &Ownership, resume: &Resume) -> dm_mysql::Result<Option<GtidSet>> {
     let Some(read @ GtidSet::MySql(_)) = &resume.location.gtid else { return Ok(None) };
 
-    let mut conn = ownership.source.check_connection().await?;
+    let mut conn = ownership.source.borrow_connection().await?;
     let missing = schema::gtid_purged(&mut conn, Flavor::MySql).await?.minus(read);
 
     let mut is_unlogged = false;
     if !missing.is_empty() {
-        let server = facts(&mut conn).await?;
+        let server = conn.facts().await?;
         let files = schema::binary_logs(&mut conn).await?;
         let settings = BinlogSettings::read(&mut conn, &server).await?;
 
@@ -152,7 +171,7 @@ async fn find(ownership: &Ownership, resume: &Resume) -> dm_mysql::Result<Option
             && settings.replica_gap(&mut conn, &server).await?.is_none();
     }
 
-    let _closed = conn.disconnect().await;
+    conn.give_back().await;
     Ok(is_unlogged.then_some(missing))
 }
 
@@ -223,9 +242,9 @@ pub(super) async fn stored_rows(
     ownership: &Ownership,
     id: StreamId,
 ) -> Result<Vec<ProgressRow>, EarlyEnd> {
-    let mut conn = ownership.target.connector().for_purpose(Purpose::Check).connect().await?;
+    let mut conn = ownership.target.connector().for_purpose(Purpose::Check).borrow().await?;
     let rows = stream::rows(&mut conn, &ownership.target, id).await?;
-    let _closed = conn.disconnect().await;
+    conn.give_back().await;
     Ok(rows)
 }
 

@@ -8,7 +8,7 @@ use dm_model::{
     BinlogPosition, Epoch, TableName,
     quoting::{literal, literal_or_null},
 };
-use dm_mysql::{Error, Product, Result};
+use dm_mysql::{Error, Product, Reader, Result, query::typed};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
 use super::{FenceTarget, row::column, row_step, tables, tidb_server::THIS_SERVER};
@@ -160,7 +160,7 @@ pub async fn running_in_task(
 
 /// Reads the intents that a new owner may need, ordered by sequence number and piece: those above
 /// the main stream's watermark, all of other streams, and all in the state `sent`.
-pub async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<Intent>> {
+pub async fn read(conn: &mut impl Reader, target: &FenceTarget) -> Result<Vec<Intent>> {
     const TABLE: &str = tables::INTENT;
 
     let sql = format!(
@@ -174,7 +174,8 @@ pub async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<Intent>> 
         target.table(tables::PROGRESS),
         target.condition()
     );
-    let rows: Vec<Row> = conn.query(sql).await.map_err(Error::query("read the DDL intents"))?;
+    let rows: Vec<Row> =
+        typed::rows(conn, &sql).await.map_err(Error::query("read the DDL intents"))?;
 
     rows.iter()
         .map(|row| {

@@ -10,7 +10,7 @@
 
 use dm_fence::marker::Marker;
 use dm_model::quoting::literal;
-use dm_mysql::{Error, Result, catalog::schema};
+use dm_mysql::{Error, Reader, Result, catalog::schema, query::typed};
 use mysql_async::{Conn, prelude::Queryable};
 
 use crate::fence::{FenceTarget, tables::MARKER};
@@ -19,7 +19,7 @@ use crate::fence::{FenceTarget, tables::MARKER};
 const EXACT: u64 = 1 << 60;
 
 /// The subtask's markers; none if the table is missing.
-pub async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<Marker>> {
+pub async fn read(conn: &mut impl Reader, target: &FenceTarget) -> Result<Vec<Marker>> {
     let sql = format!(
         "SELECT id, server_uuid, exact_float <> {EXACT}e0, is_refused FROM {} WHERE {}",
         target.table(MARKER),
@@ -28,7 +28,7 @@ pub async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<Marker>> 
     let marker =
         |(id, server, is_rounded, is_refused)| Marker { id, server, is_rounded, is_refused };
 
-    match conn.query_map(sql, marker).await {
+    match typed::rows(conn, &sql).await.map(|rows| rows.into_iter().map(marker).collect()) {
         Err(error) if schema::is_absent(&error) => Ok(Vec::new()),
         found => found.map_err(Error::query("read the subtask's marker")),
     }
@@ -63,8 +63,8 @@ pub async fn replace(
 
 /// Records in the subtask's markers that a takeover has detected the load of a dump. The flag is
 /// replicated, so the server's replicas are refused too.
-pub async fn refuse(conn: &mut Conn, target: &FenceTarget) -> Result<()> {
+pub async fn refuse(conn: &mut impl Reader, target: &FenceTarget) -> Result<()> {
     let sql =
         format!("UPDATE {} SET is_refused = 1 WHERE {}", target.table(MARKER), target.condition());
-    conn.query_drop(&sql).await.map_err(Error::execute(&sql))
+    typed::execute(conn, &sql).await.map_err(Error::execute(&sql))
 }

@@ -4,8 +4,7 @@
 //! Version 1 is the column's default. A release that stores something that its predecessor would
 //! misread must write a higher one when it claims the progress rows.
 
-use dm_mysql::{Error, Result, catalog::schema, error_number};
-use mysql_async::{Conn, prelude::Queryable};
+use dm_mysql::{Error, Reader, Result, catalog::schema, error_number, query::typed};
 
 use super::{FenceTarget, row::Lock, tables::PROGRESS};
 use crate::error::StoreError;
@@ -18,7 +17,7 @@ pub const META_VERSION: u32 = 1;
 const NOT_SET_UP: [u16; 2] = [1044, 1142];
 
 /// Refuses a subtask that a newer release has taken over. The meta tables need not exist.
-pub(super) async fn check(conn: &mut Conn, target: &FenceTarget, lock: Lock) -> Result<()> {
+pub(super) async fn check(conn: &mut impl Reader, target: &FenceTarget, lock: Lock) -> Result<()> {
     let suffix = match lock {
         Lock::ForUpdate => " FOR UPDATE",
         Lock::Without => "",
@@ -29,7 +28,7 @@ pub(super) async fn check(conn: &mut Conn, target: &FenceTarget, lock: Lock) -> 
         target.condition()
     );
 
-    let rows: Vec<mysql_async::Row> = match conn.query(sql).await {
+    let rows: Vec<mysql_async::Row> = match typed::rows(conn, &sql).await {
         Err(error) if schema::is_absent(&error) => return Ok(()),
         Err(error) if error_number::number(&error).is_some_and(|it| NOT_SET_UP.contains(&it)) => {
             return Ok(());

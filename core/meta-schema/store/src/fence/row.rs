@@ -11,7 +11,7 @@ use dm_model::{
     BinlogPosition, ClusterId, Epoch, Flavor, GtidSet, Location, UnixMillis,
     quoting::{binary, literal, literal_or_null},
 };
-use dm_mysql::{Error, Result};
+use dm_mysql::{Error, Reader, Result, query::typed};
 use mysql_async::{
     Conn, Row,
     prelude::{FromValue, Queryable},
@@ -64,7 +64,10 @@ pub async fn clusters(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<Clust
 }
 
 /// The main stream's largest watermark; 0 without rows.
-pub(crate) async fn low_watermark(conn: &mut Conn, target: &FenceTarget) -> Result<SequenceNumber> {
+pub(crate) async fn low_watermark(
+    conn: &mut impl Reader,
+    target: &FenceTarget,
+) -> Result<SequenceNumber> {
     let sql = format!(
         "SELECT MAX(low_watermark) FROM {} WHERE {} AND stream = {}",
         target.table(tables::PROGRESS),
@@ -72,20 +75,20 @@ pub(crate) async fn low_watermark(conn: &mut Conn, target: &FenceTarget) -> Resu
         StreamId::MAIN
     );
     let largest: Option<Option<u64>> =
-        conn.query_first(sql).await.map_err(Error::query("read the watermark"))?;
+        typed::first(conn, &sql).await.map_err(Error::query("read the watermark"))?;
 
     Ok(SequenceNumber(largest.flatten().unwrap_or_default()))
 }
 
 /// Appliers of the main stream that have a row, ascending; empty when there are none, or no table.
-pub async fn appliers_present(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<u16>> {
+pub async fn appliers_present(conn: &mut impl Reader, target: &FenceTarget) -> Result<Vec<u16>> {
     let sql = format!(
         "SELECT applier FROM {} WHERE {} AND stream = {} ORDER BY applier",
         target.table(tables::PROGRESS),
         target.condition(),
         StreamId::MAIN
     );
-    match conn.query(sql).await {
+    match typed::rows(conn, &sql).await {
         Ok(appliers) => Ok(appliers),
         Err(error) if dm_mysql::catalog::schema::is_absent(&error) => Ok(Vec::new()),
         Err(source) => {
@@ -120,7 +123,7 @@ pub(crate) enum Which {
 
 /// Locks progress rows and reads them with [`RowColumns::Ignored`], ordered by stream and applier.
 pub(crate) async fn owners(
-    conn: &mut Conn,
+    conn: &mut impl Reader,
     target: &FenceTarget,
     which: Which,
 ) -> std::result::Result<Vec<ProgressRow>, ReadError> {
@@ -137,7 +140,7 @@ pub(crate) enum Lock {
 
 /// The rows of a subtask.
 pub(crate) async fn read(
-    conn: &mut Conn,
+    conn: &mut impl Reader,
     target: &FenceTarget,
     which: Which,
     lock: Lock,
@@ -157,7 +160,7 @@ pub(crate) async fn read(
         sql.push_str(" FOR UPDATE");
     }
 
-    let rows: Vec<Row> = conn.query(sql).await.map_err(ReadError::Server)?;
+    let rows: Vec<Row> = typed::rows(conn, &sql).await.map_err(ReadError::Server)?;
     let mut found = FoundRows::default();
     for row in &rows {
         let mut found_row = owner(row).map_err(ReadError::Corrupt)?;

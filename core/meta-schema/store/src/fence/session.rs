@@ -18,7 +18,7 @@ use dm_model::{
     quoting::{literal, literal_or_null},
 };
 use dm_mysql::{
-    Error, Result, ServerFacts,
+    Error, Packets, Reader, Result, ServerFacts, batch,
     connector::{server_watch, session_setup::APPLIER_WAIT_TIMEOUT, set_if_known},
     error_number,
     query::typed,
@@ -36,7 +36,7 @@ const GONE_POLL: Duration = Duration::from_millis(20);
 /// On TiDB it gets a random alias, if the release knows aliases. See the test
 /// `a_connection_is_killed_by_its_alias_and_not_by_its_id`.
 pub(crate) async fn identify(
-    conn: &mut Conn,
+    conn: &mut impl Reader,
     facts: &ServerFacts,
     epoch: Epoch,
     applier: Option<(StreamId, u16)>,
@@ -92,7 +92,10 @@ pub(crate) fn forget_sql(target: &FenceTarget, session: &RegisteredSession) -> S
 }
 
 /// All registered connections of the subtask.
-pub(crate) async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<RegisteredSession>> {
+pub(crate) async fn read(
+    conn: &mut impl Reader,
+    target: &FenceTarget,
+) -> Result<Vec<RegisteredSession>> {
     const TABLE: &str = tables::SESSION;
 
     let sql = format!(
@@ -102,7 +105,7 @@ pub(crate) async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<Re
         target.condition()
     );
     let rows: Vec<Row> =
-        conn.query(sql).await.map_err(Error::query("read the fence's sessions"))?;
+        typed::rows(conn, &sql).await.map_err(Error::query("read the fence's sessions"))?;
 
     rows.iter()
         .map(|row| {
@@ -188,7 +191,7 @@ async fn kill_by_id(conn: &mut Conn, session: &RegisteredSession) -> Result<()> 
 /// TiDB: the prefix of the lists in `information_schema` that cover all servers. These ask each
 /// server's status port (`buildTiDBMemCopTasks` in TiDB's source code) and wait 40 s if it is
 /// closed. So a single server is asked directly, and queries need a time limit.
-async fn cluster_prefix(conn: &mut Conn) -> &'static str {
+async fn cluster_prefix(conn: &mut impl Reader) -> &'static str {
     match tidb_servers::list(conn).await.as_deref() {
         Ok([_]) => "",
         Ok(_) | Err(_) => "cluster_",
@@ -211,8 +214,34 @@ pub(super) async fn responsive_prefix(conn: &mut Conn) -> &'static str {
 /// 8.5, KILL also interrupts the rollback, so row locks would stay for their TTL of 20 s
 /// (`ManagedLockTTL` in TiKV's `client-go`), whereas a timeout releases them at once. Even an idle
 /// connection is spared, because it may begin a transaction before the KILL arrives.
-pub(crate) async fn stuck_on_tidb(
+async fn stuck_on_tidb(conn: &mut Conn, sessions: &[RegisteredSession]) -> Result<Vec<u64>> {
+    if sessions.iter().all(|session| session.alias.is_none()) {
+        return Ok(Vec::new());
+    }
+
+    let prefix = responsive_prefix(conn).await;
+    stuck_among(conn, prefix, sessions).await
+}
+
+/// TiDB: as [`read`], and whether [`stuck_on_tidb`] finds any of them.
+pub(crate) async fn read_on_tidb(
     conn: &mut Conn,
+    target: &FenceTarget,
+) -> Result<(Vec<RegisteredSession>, bool)> {
+    let is_responsive = server_watch::hanging_servers(conn).is_empty();
+    let reader = &mut Packets(conn);
+    let (sessions, prefix) = batch!(reader =>
+        read(reader, target),
+        async { Ok(if is_responsive { cluster_prefix(reader).await } else { "" }) },
+    )?;
+
+    let stuck = stuck_among(conn, prefix, &sessions).await?;
+    Ok((sessions, !stuck.is_empty()))
+}
+
+async fn stuck_among(
+    conn: &mut Conn,
+    prefix: &str,
     sessions: &[RegisteredSession],
 ) -> Result<Vec<u64>> {
     let aliases: Vec<String> =
@@ -222,7 +251,6 @@ pub(crate) async fn stuck_on_tidb(
     }
 
     // A DDL is recognized by the comment with the name of its user lock, which begins with `dm:`.
-    let prefix = responsive_prefix(conn).await;
     let sql = format!(
         "SELECT /*+ MAX_EXECUTION_TIME(500) */ id \
          FROM information_schema.{prefix}processlist WHERE session_alias IN ({}) \

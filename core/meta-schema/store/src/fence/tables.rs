@@ -6,7 +6,7 @@
 //! several workers may run it at the same time.
 
 use dm_model::quoting;
-use dm_mysql::{Error, Result, catalog::schema, error_number, pipeline};
+use dm_mysql::{Error, Reader, Result, catalog::schema, error_number, pipeline, query::typed};
 use mysql_async::{Conn, prelude::Queryable};
 
 use crate::fail_point;
@@ -282,6 +282,22 @@ const ADDED_COLUMNS: [(&str, &str, &str); 8] = [
 pub async fn ensure_meta_tables(conn: &mut Conn, meta_schema: &str) -> Result<()> {
     let schema = quoting::quote_identifier(meta_schema);
 
+    if are_complete(conn, meta_schema).await? {
+        return Ok(());
+    }
+
+    create_missing(conn, meta_schema).await?;
+    for (table, column, data_type) in ADDED_COLUMNS {
+        ensure_column(conn, &format!("{schema}.`{table}`"), column, data_type).await?;
+    }
+
+    Ok(())
+}
+
+/// Whether [`ensure_meta_tables`] has nothing to do.
+pub(super) async fn are_complete(conn: &mut impl Reader, meta_schema: &str) -> Result<bool> {
+    let schema = quoting::quote_identifier(meta_schema);
+
     // One query that names every table and added column succeeds if all exist. Listing the schema
     // instead would get slower with the number of tasks, because each task has a table
     // `<task>_syncer_checkpoint` there.
@@ -291,19 +307,13 @@ pub async fn ensure_meta_tables(conn: &mut Conn, meta_schema: &str) -> Result<()
     });
     let probe = [&tables[..], &columns[..]].concat().join(" UNION ALL ");
 
-    let probed = conn.query_drop(probe).await;
-    match probed {
-        Ok(()) => return Ok(()),
-        Err(mysql_async::Error::Server(error)) if !error_number::ends_connection(error.code) => {}
-        Err(source) => return Err(Error::Query { doing: "look for the meta tables", source }),
+    match typed::execute(conn, &probe).await {
+        Ok(()) => Ok(true),
+        Err(mysql_async::Error::Server(error)) if !error_number::ends_connection(error.code) => {
+            Ok(false)
+        }
+        Err(source) => Err(Error::Query { doing: "look for the meta tables", source }),
     }
-
-    create_missing(conn, meta_schema).await?;
-    for (table, column, data_type) in ADDED_COLUMNS {
-        ensure_column(conn, &format!("{schema}.`{table}`"), column, data_type).await?;
-    }
-
-    Ok(())
 }
 
 async fn create_missing(conn: &mut Conn, meta_schema: &str) -> Result<()> {

@@ -20,13 +20,17 @@ use dm_fence::{
     TakenOver, Takeover, TakeoverAnswer, TakeoverStep, without_ddls,
 };
 use dm_model::{ExponentialBackoff, error::Retry};
-use dm_mysql::{Error, Result, ServerFacts, connector::session_setup, error_number, facts};
+use dm_mysql::{
+    Borrowed, Error, Result, ServerFacts, batch, connector::session_setup, error_number,
+    query::typed,
+};
+use futures::{FutureExt as _, TryFutureExt as _};
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::{
     FenceTarget, ensure_meta_tables, intent, meta_version,
-    row::{self, Lock, ReadError, RowColumns, Unsummed, Which},
-    running_ddl, session,
+    row::{self, Lock, RowColumns, Unsummed, Which},
+    running_ddl, session, tables,
 };
 use crate::{error::StoreError, fail_point};
 
@@ -166,7 +170,7 @@ struct TakeoverRun<'a> {
 }
 
 struct TakeoverConnection {
-    conn: Conn,
+    conn: Borrowed,
     facts: ServerFacts,
     session: RegisteredSession,
     /// The locked progress rows whose `row_crc` is NULL, as after a manual edit. The claim writes
@@ -178,6 +182,10 @@ struct TakeoverConnection {
     /// killed. An ended connection never returns, so they need no further check. On TiDB, the list
     /// has all sessions if the latest query found none that is stuck, and is empty otherwise.
     gone: Vec<RegisteredSession>,
+    /// The DELETEs for sessions that have ended. They travel with the next step that always
+    /// follows, so that a takeover is no slower after an owner with many appliers. If the
+    /// connection is lost before, the next one finds these sessions again.
+    to_forget: Vec<String>,
 }
 
 impl TakeoverRun<'_> {
@@ -225,13 +233,10 @@ impl TakeoverRun<'_> {
                 Ok(TakeoverAnswer::Gone)
             }
             TakeoverStep::Forget(victim) => {
-                query(&mut at.conn, &session::forget_sql(self.target, &victim))
-                    .await
-                    .map(|()| TakeoverAnswer::Deleted)
+                at.to_forget.push(session::forget_sql(self.target, &victim));
+                Ok(TakeoverAnswer::Deleted)
             }
-            TakeoverStep::ReadIntents => {
-                intent::read(&mut at.conn, self.target).await.map(TakeoverAnswer::Intents)
-            }
+            TakeoverStep::ReadIntents => at.intents(self.target).await.map(TakeoverAnswer::Intents),
             TakeoverStep::EndDdl(sent) => at.end_ddl(self.target, &sent).await,
             TakeoverStep::ReadRows => row::read(
                 &mut at.conn,
@@ -282,37 +287,10 @@ impl TakeoverRun<'_> {
             }
         }
 
-        let connected = async {
-            let mut conn = self.target.connector().connect().await?;
-            if !self.has_tables {
-                meta_version::check(&mut conn, self.target, Lock::Without).await?;
-                ensure_meta_tables(&mut conn, &self.target.meta_schema).await?;
-                self.has_tables = true;
-            }
-
-            let facts = facts(&mut conn).await?;
-            if facts.is_tidb {
-                id_probe::provide(&mut conn, self.target).await;
-            }
-
-            // C0 precedes C1, which kills the owner's connections.
-            if !self.options.from_foreign_cluster {
-                session::owner::refuse_live(&mut conn, &facts, self.target).await?;
-            }
-
-            let session = session::identify(&mut conn, &facts, self.target.epoch, None).await?;
-            Ok::<_, Error>((conn, facts, session))
-        };
-
-        match connected.await {
-            Ok((conn, facts, session)) => {
-                self.connected = Some(TakeoverConnection {
-                    conn,
-                    facts,
-                    session: session.clone(),
-                    unsummed: Vec::new(),
-                    gone: Vec::new(),
-                });
+        match Box::pin(self.open()).await {
+            Ok(connected) => {
+                let session = connected.session.clone();
+                self.connected = Some(connected);
                 Ok(TakeoverAnswer::Connected(session))
             }
             // This error may be retried, but the takeover returns it at once, so that the user sees
@@ -335,7 +313,48 @@ impl TakeoverRun<'_> {
         }
     }
 
-    /// Closes the connection of a successful takeover.
+    async fn open(&mut self) -> Result<TakeoverConnection> {
+        let Self { target, options, .. } = *self;
+        let mut conn = target.connector().borrow().await?;
+        let facts = conn.facts().await?;
+
+        let reader = &mut conn;
+        if !self.has_tables {
+            let ((), are_complete) = batch!(reader =>
+                meta_version::check(reader, target, Lock::Without),
+                tables::are_complete(reader, &target.meta_schema),
+            )?;
+            if !are_complete {
+                ensure_meta_tables(reader, &target.meta_schema).await?;
+            }
+            self.has_tables = true;
+        }
+
+        let (.., session) = batch!(reader =>
+            async {
+                if facts.is_tidb { id_probe::provide(reader, target).map(Ok).await } else { Ok(()) }
+            },
+            // C0 precedes C1, which kills the owner's connections.
+            async {
+                if options.from_foreign_cluster {
+                    return Ok(());
+                }
+                session::owner::refuse_live(reader, &facts, target).await
+            },
+            session::identify(reader, &facts, target.epoch, None),
+        )?;
+
+        Ok(TakeoverConnection {
+            conn,
+            facts,
+            session,
+            unsummed: Vec::new(),
+            gone: Vec::new(),
+            to_forget: Vec::new(),
+        })
+    }
+
+    /// Gives up the connection of a successful takeover.
     async fn finish(&mut self, taken: TakenOver) -> Result<TakeoverReport> {
         let Some(TakeoverConnection { mut conn, facts, session, .. }) = self.connected.take()
         else {
@@ -347,9 +366,9 @@ impl TakeoverRun<'_> {
         // This connection has no open transaction any more. If it stayed registered, a successor
         // would have to kill it.
         let forgotten = query(&mut conn, &session::forget_sql(self.target, &session)).await;
-        if let Err(error) = forgotten {
+        if let Err(error) = &forgotten {
             tracing::debug!(
-                error = %dm_model::error::Chain(&error),
+                error = %dm_model::error::Chain(error),
                 "the takeover's registration stays"
             );
         }
@@ -360,7 +379,9 @@ impl TakeoverRun<'_> {
             regions::spread(&mut conn, self.target, &taken.rows).await;
         }
 
-        let _closed = conn.disconnect().await;
+        if forgotten.is_ok() {
+            conn.give_back().await;
+        }
 
         Ok(TakeoverReport { taken, facts })
     }
@@ -371,14 +392,20 @@ impl TakeoverConnection {
     /// One that executes a DDL which the new owner will resume (`is_continued`) is spared, so that
     /// the DDL can finish.
     async fn sessions(&mut self, target: &FenceTarget) -> Result<Vec<RegisteredSession>> {
-        let sessions = session::read(&mut self.conn, target).await?;
         if self.facts.is_tidb {
             // One query for all, because each runs into its time limit while a tidb-server hangs.
-            let stuck = session::stuck_on_tidb(&mut self.conn, &sessions).await?;
-            self.gone = if stuck.is_empty() { sessions.clone() } else { Vec::new() };
+            let (sessions, is_any_stuck) = session::read_on_tidb(&mut self.conn, target).await?;
+            self.gone = if is_any_stuck { Vec::new() } else { sessions.clone() };
 
             return Ok(sessions);
         }
+
+        let conn = &mut self.conn;
+        let (sessions, low_watermark, mut sent) = batch!(conn =>
+            session::read(conn, target),
+            row::low_watermark(conn, target),
+            intent::read(conn, target),
+        )?;
 
         let is_unknown = |registered: &RegisteredSession| {
             registered.connection != self.session.connection && !self.gone.contains(registered)
@@ -388,8 +415,6 @@ impl TakeoverConnection {
         let gone = session::gone(&mut self.conn, unknown).await?;
         self.gone.extend(gone);
 
-        let low_watermark = row::low_watermark(&mut self.conn, target).await?;
-        let mut sent = intent::read(&mut self.conn, target).await?;
         sent.retain(|intent| {
             intent.state == IntentState::Sent && intent.is_continued(low_watermark)
         });
@@ -404,6 +429,19 @@ impl TakeoverConnection {
         }
 
         Ok(without_ddls(sessions, &self.session.server, &executors))
+    }
+
+    /// C6, after the DELETEs of C5.
+    async fn intents(&mut self, target: &FenceTarget) -> Result<Vec<Intent>> {
+        let deletes = std::mem::take(&mut self.to_forget);
+        let conn = &mut self.conn;
+        let (_, intents) = batch!(conn =>
+            typed::rows_of_all::<mysql_async::Row>(conn, &deletes)
+                .map_err(Error::query("delete the sessions of earlier owners")),
+            intent::read(conn, target),
+        )?;
+
+        Ok(intents)
     }
 
     /// Cancels an earlier owner's DDL that nobody will resume, and deletes its intent once it has
@@ -423,16 +461,20 @@ impl TakeoverConnection {
         target: &FenceTarget,
         contents: RowColumns,
     ) -> Result<TakeoverAnswer> {
-        query(&mut self.conn, "BEGIN").await?;
-        match row::read(&mut self.conn, target, Which::All, Lock::ForUpdate, contents).await {
-            Ok(found) => {
-                // A newer release may have claimed the rows since the first check.
-                meta_version::check(&mut self.conn, target, Lock::ForUpdate).await?;
+        let conn = &mut self.conn;
+        let locked = batch!(conn =>
+            typed::execute(conn, "BEGIN").map_err(Error::execute("BEGIN")),
+            row::read(conn, target, Which::All, Lock::ForUpdate, contents).err_into(),
+            // A newer release may have claimed the rows since the first check.
+            meta_version::check(conn, target, Lock::ForUpdate),
+        );
+
+        match locked {
+            Ok(((), found, ())) => {
                 self.unsummed = found.unsummed;
                 Ok(TakeoverAnswer::Rows(found.rows))
             }
-            Err(ReadError::Server(error)) => contention(error, "lock the progress rows"),
-            Err(ReadError::Corrupt(error)) => Err(error),
+            Err(error) => contention(error),
         }
     }
 
@@ -450,7 +492,7 @@ impl TakeoverConnection {
 
         if n_rows > 0 {
             if let Err(error) = self.conn.query_drop(row::claim_sql(target, &self.unsummed)).await {
-                return contention(error, DOING);
+                return contention(Error::query(DOING)(error));
             }
             if self.conn.affected_rows() != n_rows as u64 {
                 return Ok(TakeoverAnswer::Conflict);
@@ -476,7 +518,7 @@ impl TakeoverConnection {
 
         // The server stops at the first error.
         if let Err(error) = self.conn.query_drop(writes.join(";")).await {
-            return contention(error, DOING);
+            return contention(Error::query(DOING)(error));
         }
 
         fail_point::pass("c4-sent");
@@ -497,11 +539,11 @@ impl TakeoverConnection {
 
 /// Turns an error that another transaction has caused into an answer, so that the step is retried.
 /// Any other error is returned.
-fn contention(error: mysql_async::Error, doing: &'static str) -> Result<TakeoverAnswer> {
-    match error_number::number(&error) {
+fn contention(error: Error) -> Result<TakeoverAnswer> {
+    match error.number() {
         Some(number) if error_number::is_lock_timeout(number) => Ok(TakeoverAnswer::LockTimeout),
         Some(number) if error_number::is_conflict(number) => Ok(TakeoverAnswer::Conflict),
-        Some(_) | None => Err(Error::Query { doing, source: error }),
+        Some(_) | None => Err(error),
     }
 }
 

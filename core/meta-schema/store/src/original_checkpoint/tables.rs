@@ -7,7 +7,7 @@
 //! `LastWriter` says who did so last.
 
 use dm_model::{BinlogPosition, Location, TableName, quoting::literal};
-use dm_mysql::{Error, Result};
+use dm_mysql::{Error, Reader, Result, query::typed};
 use dm_original_checkpoint::stored::{
     GlobalPoint, LastWriter, LoadProgress, StoredCheckpoint, TablePoint,
 };
@@ -145,7 +145,7 @@ pub async fn read_global(conn: &mut Conn, target: &FenceTarget) -> Result<Option
 }
 
 pub(super) async fn global_point(
-    conn: &mut Conn,
+    conn: &mut impl Reader,
     target: &FenceTarget,
     lock: Lock,
 ) -> Result<Option<GlobalPoint>> {
@@ -170,7 +170,7 @@ pub(super) async fn global_point(
 /// The checkpoints of the single tables. `table_info` is the SQL that selects each definition: the
 /// column of that name, or an expression for a part of it.
 pub(super) async fn table_points(
-    conn: &mut Conn,
+    conn: &mut impl Reader,
     target: &FenceTarget,
     table_info: &str,
 ) -> Result<Vec<TablePoint>> {
@@ -240,8 +240,8 @@ fn text(row: &Row, at: usize) -> Result<String> {
     Ok(column::<Option<String>>(row, "DM's checkpoint", at, "text")?.unwrap_or_default())
 }
 
-pub(super) async fn select(conn: &mut Conn, sql: String) -> Result<Vec<Row>> {
-    conn.query(sql).await.map_err(Error::query("read DM's checkpoint"))
+pub(super) async fn select(conn: &mut impl Reader, sql: String) -> Result<Vec<Row>> {
+    typed::rows(conn, &sql).await.map_err(Error::query("read DM's checkpoint"))
 }
 
 pub(super) async fn store(conn: &mut Conn, target: &FenceTarget, fact: &Fact) -> Result<()> {
@@ -250,6 +250,6 @@ pub(super) async fn store(conn: &mut Conn, target: &FenceTarget, fact: &Fact) ->
         .map_err(Error::query("store a fact about the subtask"))
 }
 
-pub(super) async fn execute(conn: &mut Conn, sql: &str) -> Result<()> {
-    conn.query_drop(sql).await.map_err(Error::execute(sql))
+pub(super) async fn execute(conn: &mut impl Reader, sql: &str) -> Result<()> {
+    typed::execute(conn, &sql).await.map_err(Error::execute(sql))
 }

@@ -15,20 +15,23 @@
 use std::collections::BTreeMap;
 
 use dm_ddl::{SqlMode, table::parse_create};
-use dm_fence::{IntentState, Resume, StreamId};
-use dm_model::{Location, TableName, quoting::literal};
-use dm_mysql::{Error, Result, pipeline};
+use dm_fence::{IntentState, ProgressRow, Resume, StreamId};
+use dm_model::{Location, TableName, error::Retry, quoting::literal};
+use dm_mysql::{Borrowed, Error, Reader, Result, batch, pipeline};
 use dm_original_checkpoint::{
-    stored::LastWriter,
+    handover::Handover,
+    replay::Replay,
+    stored::{GlobalPoint, LastWriter, TablePoint},
     table_info::{self, DIGEST},
 };
+use futures::TryFutureExt as _;
 use mysql_async::Conn;
 use sha2::{Digest, Sha256};
 
 use super::tables::{SYNCER, execute, exists, global_point, select, store, table_points};
 use crate::fence::{
     FenceTarget, intent,
-    records::{table_def, task_fact, task_fact::Fact},
+    records::{table_def, table_def::TableDefRow, table_stream, task_fact, task_fact::Fact},
     row,
     row::{Lock, RowColumns, Which},
     tables::PREPARED,
@@ -69,43 +72,96 @@ pub async fn write(
     appliers: ApplierActivity,
     is_ghost: fn(&str) -> bool,
 ) -> Result<TrailingCopyOutcome> {
-    let mut conn = target.connector().connect().await?;
-    let table = SYNCER.name(target);
+    let mut conn = target.connector().borrow().await?;
+    let found = match Found::lock(&mut conn, target).await {
+        // Asking the catalog takes longer the more databases and tasks the target has.
+        Err(error) if error.number().is_some() && error.retry() == Retry::Never => {
+            execute(&mut conn, "ROLLBACK").await?;
+            ensure_table(&mut conn, target).await?;
+            Found::lock(&mut conn, target).await?
+        }
+        found => found?,
+    };
 
-    // Asking the catalog takes longer the more databases and tasks the target has.
-    let is_readable = execute(&mut conn, &format!("SELECT 1 FROM {table} LIMIT 0")).await.is_ok();
-    if !is_readable && !exists(&mut conn, &table).await? {
-        let options = "ENGINE=InnoDB DEFAULT CHARSET=utf8mb4 COLLATE=utf8mb4_bin";
-        execute(&mut conn, &format!("CREATE TABLE IF NOT EXISTS {table} ({DEFINITION}) {options}"))
-            .await?;
-    }
-
-    execute(&mut conn, "BEGIN").await?;
-    let outcome = write_rows(&mut conn, target, appliers, is_ghost).await?;
+    let outcome = write_rows(&mut conn, target, found, appliers, is_ghost).await?;
     execute(&mut conn, if outcome == TrailingCopyOutcome::Written { "COMMIT" } else { "ROLLBACK" })
         .await?;
-    let _closed = conn.disconnect().await;
+    conn.give_back().await;
 
     Ok(outcome)
+}
+
+async fn ensure_table(conn: &mut Conn, target: &FenceTarget) -> Result<()> {
+    const OPTIONS: &str = "ENGINE=InnoDB DEFAULT CHARSET=utf8mb4 COLLATE=utf8mb4_bin";
+
+    let table = SYNCER.name(target);
+    if exists(conn, &table).await? {
+        return Ok(());
+    }
+    execute(conn, &format!("CREATE TABLE IF NOT EXISTS {table} ({DEFINITION}) {OPTIONS}")).await
+}
+
+/// DM's checkpoint and our meta tables, as the transaction of a write sees them.
+struct Found {
+    global: Option<GlobalPoint>,
+    handover: Option<Handover>,
+    rows: Vec<ProgressRow>,
+    /// No table is detached from the main stream.
+    has_all_tables: bool,
+    table_defs: Vec<TableDefRow>,
+    has_undecided_xa: bool,
+    replay: Option<Replay>,
+    /// With the digest of each definition.
+    points: Vec<TablePoint>,
+}
+
+impl Found {
+    /// Begins the transaction, and locks the global row before it reads anything else.
+    async fn lock(conn: &mut Borrowed, target: &FenceTarget) -> Result<Self> {
+        // Locking a missing row would lock the gap, in which other sources insert their rows.
+        let reserve = format!(
+            "INSERT INTO {} (id, cp_schema, cp_table, table_info) VALUES ({}, '', '', 'null') \
+             ON DUPLICATE KEY UPDATE id = id",
+            SYNCER.name(target),
+            literal(target.subtask.source.as_str())
+        );
+        let digest = format!("JSON_UNQUOTE(JSON_EXTRACT(table_info, '$.{DIGEST}'))");
+
+        let (.., global, handover, rows, has_all_tables, table_defs, has_xa, replay, points) = batch!(conn =>
+            execute(conn, "BEGIN"),
+            execute(conn, &reserve),
+            global_point(conn, target, Lock::ForUpdate),
+            task_fact::handover(conn, target),
+            row::read(conn, target, Which::All, Lock::Without, RowColumns::Trusted).err_into(),
+            table_stream::is_empty(conn, target),
+            table_def::load(conn, target),
+            has_undecided_xa(conn, target),
+            task_fact::replay(conn, target),
+            table_points(conn, target, &digest),
+        )?;
+
+        Ok(Self {
+            global,
+            handover,
+            rows: rows.rows,
+            has_all_tables,
+            table_defs,
+            has_undecided_xa: has_xa,
+            replay,
+            points,
+        })
+    }
 }
 
 async fn write_rows(
     conn: &mut Conn,
     target: &FenceTarget,
+    found: Found,
     appliers: ApplierActivity,
     is_ghost: fn(&str) -> bool,
 ) -> Result<TrailingCopyOutcome> {
-    // Locking a missing row would lock the gap, in which other sources insert their rows.
-    let reserve = format!(
-        "INSERT INTO {} (id, cp_schema, cp_table, table_info) VALUES ({}, '', '', 'null') \
-         ON DUPLICATE KEY UPDATE id = id",
-        SYNCER.name(target),
-        literal(target.subtask.source.as_str())
-    );
-    execute(conn, &reserve).await?;
+    let Found { global: before, handover, rows, has_all_tables, .. } = found;
 
-    let before = global_point(conn, target, Lock::ForUpdate).await?;
-    let handover = task_fact::handover(conn, target).await?;
     // With a handover, the global row must be unchanged since the import. Without one, DM must not
     // be its last writer.
     match (&handover, before.as_ref().map(|global| global.writer)) {
@@ -117,7 +173,6 @@ async fn write_rows(
         (None, Some(LastWriter::Ours(_)) | None) => {}
     }
 
-    let rows = row::read(conn, target, Which::All, Lock::Without, RowColumns::Trusted).await?.rows;
     if rows.iter().any(|row| row.epoch != target.epoch) {
         return Ok(TrailingCopyOutcome::Skipped);
     }
@@ -133,17 +188,15 @@ async fn write_rows(
     let mut is_ready = u32::try_from(resume.location.position.offset).is_ok();
 
     // DM would resume after the changes that a suspended table still lacks.
-    let has_all_tables = crate::fence::records::table_stream::is_empty(conn, target).await?;
     is_ready &= has_all_tables;
 
     // Nor would it read the events again that wait in our meta tables: those of an XA transaction,
     // or the DDL of a ghost table.
-    let table_defs = table_def::newest(table_def::load(conn, target).await?, resume.low_watermark);
-    is_ready &=
-        !has_undecided_xa(conn, target).await? && !table_defs.values().any(|text| is_ghost(text));
+    let table_defs = table_def::newest(found.table_defs, resume.low_watermark);
+    is_ready &= !found.has_undecided_xa && !table_defs.values().any(|text| is_ghost(text));
 
     // The checkpoint does not advance until all tables have passed the replay.
-    match task_fact::replay(conn, target).await? {
+    match found.replay {
         Some(replay)
             if has_all_tables && replay.is_passed(&resume.source_uuid, &resume.location) =>
         {
@@ -163,21 +216,22 @@ async fn write_rows(
         return Ok(TrailingCopyOutcome::Written);
     }
 
-    write_tables(conn, target, &resume, table_defs).await?;
-
     // Nothing beyond the location is in the target: no running applier, no later commit, and no DDL
     // that was sent.
     let is_exact = appliers == ApplierActivity::Closed
         && resume.committed_above.is_empty()
         && intent::read(conn, target).await?.iter().all(|intent| intent.state == IntentState::Open);
     let exit = is_exact.then_some(&resume.location);
-    execute(conn, &upsert_sql(target, &global, &resume.location, exit, &writer)).await?;
+
+    let mut statements = table_statements(target, &resume, table_defs, &found.points);
+    statements.push(upsert_sql(target, &global, &resume.location, exit, &writer));
+    execute_all(conn, statements).await?;
 
     Ok(TrailingCopyOutcome::Written)
 }
 
 /// Rows whose `xid` begins with `@` do not count, because they archive committed transactions.
-async fn has_undecided_xa(conn: &mut Conn, target: &FenceTarget) -> Result<bool> {
+async fn has_undecided_xa(conn: &mut impl Reader, target: &FenceTarget) -> Result<bool> {
     let table = target.table(PREPARED);
     let condition = target.condition();
 
@@ -189,20 +243,14 @@ async fn has_undecided_xa(conn: &mut Conn, target: &FenceTarget) -> Result<bool>
     .is_empty())
 }
 
-/// Writes the table definitions that have changed, and deletes the rows of tables without a known
-/// definition.
-async fn write_tables(
-    conn: &mut Conn,
+/// The statements that write the table definitions that have changed, and delete the rows of tables
+/// without a known definition.
+fn table_statements(
     target: &FenceTarget,
     resume: &Resume,
     table_defs: BTreeMap<TableName, String>,
-) -> Result<()> {
-    let points = table_points(
-        conn,
-        target,
-        &format!("JSON_UNQUOTE(JSON_EXTRACT(table_info, '$.{DIGEST}'))"),
-    )
-    .await?;
+    points: &[TablePoint],
+) -> Vec<String> {
     let mut outdated: BTreeMap<_, _> = points.iter().map(|point| (&point.table, point)).collect();
     let mut changed = Vec::new();
 
@@ -238,7 +286,7 @@ async fn write_tables(
         }
     }
 
-    execute_all(conn, statements).await
+    statements
 }
 
 /// Sends many statements in each round trip, and none after an error, which may have ended the

@@ -11,7 +11,8 @@
 use std::time::Duration;
 
 use dm_fence::{Acknowledged, Attempt, Breach, classify_update};
-use dm_mysql::{Error, error_number, facts};
+use dm_mysql::{Error, Packets, batch, error_number, query::typed};
+use futures::TryFutureExt as _;
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::{Applier, ApplierConnection};
@@ -57,8 +58,9 @@ impl Applier {
         }
 
         let not_committed = |error| ApplierOutcome::NotCommitted { error };
-        let mut conn = self.target.connector().connect().await.map_err(not_committed)?;
-        let facts = facts(&mut conn).await.map_err(not_committed)?;
+        let mut conn = self.target.connector().borrow().await.map_err(not_committed)?;
+        let facts = conn.facts().await.map_err(not_committed)?;
+        let mut conn = conn.into_conn();
 
         // A *run* identifies the server and its time since the last restart.
         let now = facts.run();
@@ -153,11 +155,16 @@ impl Applier {
             let not_committed = |source| ApplierOutcome::NotCommitted {
                 error: Error::Query { doing: "register an applier's connection", source },
             };
-            conn.query_drop("BEGIN").await.map_err(not_committed)?;
 
+            let target = &*self.target;
             let which = row::Which::One(self.stream, self.applier);
-            let rows = match row::owners(conn, &self.target, which).await {
-                Ok(rows) => rows,
+            let reader = &mut Packets(conn);
+            let locked = batch!(reader =>
+                typed::execute(reader, "BEGIN").map_err(row::ReadError::Server),
+                row::owners(reader, target, which),
+            );
+            let rows = match locked {
+                Ok(((), rows)) => rows,
                 Err(row::ReadError::Server(error))
                     if n_tries < Self::REGISTER_TRIES
                         && error_number::number(&error)

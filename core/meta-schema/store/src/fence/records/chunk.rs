@@ -10,8 +10,8 @@ use dm_model::{
     BinlogPosition, GtidSet, Location, TableName,
     quoting::{binary, literal, literal_or_null},
 };
-use dm_mysql::{Error, Result};
-use mysql_async::{Conn, Row, prelude::Queryable};
+use dm_mysql::{Error, Reader, Result, query::typed};
+use mysql_async::Row;
 
 use crate::{
     error::StoreError,
@@ -118,12 +118,15 @@ pub fn exchange(target: &FenceTarget, table: &TableName, partition: &str) -> Sql
 }
 
 /// All chunks of the subtask, by table and number.
-pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<ChunkRow>> {
+pub async fn load(conn: &mut impl Reader, target: &FenceTarget) -> Result<Vec<ChunkRow>> {
     select(conn, target, "TRUE").await
 }
 
 /// All chunks of the tables whose copy is not finished.
-pub async fn load_unfinished(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<ChunkRow>> {
+pub async fn load_unfinished(
+    conn: &mut impl Reader,
+    target: &FenceTarget,
+) -> Result<Vec<ChunkRow>> {
     let name = target.table(tables::CHUNK);
     let own = target.condition();
     let unfinished =
@@ -133,7 +136,11 @@ pub async fn load_unfinished(conn: &mut Conn, target: &FenceTarget) -> Result<Ve
 
 /// The subtask's chunks that satisfy the SQL `condition`. Columns are read by their position in the
 /// meta table.
-async fn select(conn: &mut Conn, target: &FenceTarget, condition: &str) -> Result<Vec<ChunkRow>> {
+async fn select(
+    conn: &mut impl Reader,
+    target: &FenceTarget,
+    condition: &str,
+) -> Result<Vec<ChunkRow>> {
     const TABLE: &str = tables::CHUNK;
 
     let name = target.table(TABLE);
@@ -142,7 +149,7 @@ async fn select(conn: &mut Conn, target: &FenceTarget, condition: &str) -> Resul
         "SELECT * FROM {name} WHERE {own} AND {condition} ORDER BY src_schema, src_table, chunk"
     );
     let rows: Vec<Row> =
-        conn.query(sql).await.map_err(Error::query("read the snapshot's chunks"))?;
+        typed::rows(conn, &sql).await.map_err(Error::query("read the snapshot's chunks"))?;
 
     rows.iter()
         .map(|row| {

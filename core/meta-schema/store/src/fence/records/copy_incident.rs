@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use dm_model::{TableName, quoting::literal};
-use dm_mysql::{Error, Result};
-use mysql_async::{Conn, Row, prelude::Queryable};
+use dm_mysql::{Error, Reader, Result, query::typed};
+use mysql_async::Row;
 
 use crate::fence::{FenceTarget, SqlWrite, row::column, tables::COPY_INCIDENT};
 
@@ -69,12 +69,12 @@ pub fn add(target: &FenceTarget, table: &TableName, incident: Incident) -> SqlWr
 }
 
 /// The incidents of the subtask, without those that only a later release knows.
-pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Incidents> {
+pub async fn load(conn: &mut impl Reader, target: &FenceTarget) -> Result<Incidents> {
     let name = target.table(COPY_INCIDENT);
     let own = target.condition();
     let sql = format!("SELECT src_schema, src_table, incident, n_times FROM {name} WHERE {own}");
     let rows: Vec<Row> =
-        conn.query(sql).await.map_err(Error::query("read the incidents of the copy"))?;
+        typed::rows(conn, &sql).await.map_err(Error::query("read the incidents of the copy"))?;
     let mut incidents = Incidents::new();
 
     for row in &rows {

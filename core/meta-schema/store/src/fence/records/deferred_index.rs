@@ -7,8 +7,8 @@
 
 use dm_fence::SequenceNumber;
 use dm_model::{TableName, quoting::literal};
-use dm_mysql::{Error, Result};
-use mysql_async::{Conn, Row, prelude::Queryable};
+use dm_mysql::{Error, Reader, Result, query::typed};
+use mysql_async::Row;
 
 use crate::fence::{
     FenceTarget, SqlWrite,
@@ -66,12 +66,12 @@ pub fn remove(target: &FenceTarget, table: &TableName, piece: u32) -> [SqlWrite;
 ///
 /// # Errors
 /// The query fails, or a row is corrupt.
-pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<DeferredTable>> {
+pub async fn load(conn: &mut impl Reader, target: &FenceTarget) -> Result<Vec<DeferredTable>> {
     let name = target.table(DEFERRED_INDEX);
     let own = target.condition();
     let sql = format!("SELECT target_schema, target_table, create_sql, {own} FROM {name}");
     let rows: Vec<Row> =
-        conn.query(sql).await.map_err(Error::query("read the deferred indexes"))?;
+        typed::rows(conn, &sql).await.map_err(Error::query("read the deferred indexes"))?;
 
     let read = |row: &Row| {
         let text = |at, name| column::<String>(row, DEFERRED_INDEX, at, name);

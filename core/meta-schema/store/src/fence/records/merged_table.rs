@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use dm_model::{TableName, quoting::literal};
-use dm_mysql::{Error, Result};
+use dm_mysql::{Error, Reader, Result, query::typed};
 use mysql_async::{Conn, Row, prelude::Queryable};
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -32,7 +32,10 @@ pub fn put(target: &FenceTarget, table: &TableName, lock_state: &impl Serialize)
 }
 
 /// The subtask's stored states of all merged tables.
-pub async fn load<S: DeserializeOwned>(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<S>> {
+pub async fn load<S: DeserializeOwned>(
+    conn: &mut impl Reader,
+    target: &FenceTarget,
+) -> Result<Vec<S>> {
     select(conn, target, &target.condition()).await
 }
 
@@ -52,13 +55,13 @@ pub async fn load_of_table<S: DeserializeOwned>(
 }
 
 async fn select<S: DeserializeOwned>(
-    conn: &mut Conn,
+    conn: &mut impl Reader,
     target: &FenceTarget,
     condition: &str,
 ) -> Result<Vec<S>> {
     let sql = format!("SELECT lock_state FROM {} WHERE {condition}", target.table(MERGED_TABLE));
     let rows: Vec<Row> =
-        conn.query(sql).await.map_err(Error::query("read the state of merged tables"))?;
+        typed::rows(conn, &sql).await.map_err(Error::query("read the state of merged tables"))?;
 
     rows.iter().map(|row| json_column(row, MERGED_TABLE, 0, "lock_state")).collect()
 }

@@ -12,8 +12,8 @@
 
 use dm_fence::SequenceNumber;
 use dm_model::quoting::{binary, literal};
-use dm_mysql::{Error, Result};
-use mysql_async::{Conn, Row, prelude::Queryable};
+use dm_mysql::{Error, Reader, Result, query::typed};
+use mysql_async::{Conn, Row};
 
 use crate::fence::{FenceTarget, SqlWrite, row::column, tables};
 
@@ -108,12 +108,12 @@ fn archive_name(number: SequenceNumber, xid: &str) -> String {
 }
 
 /// The subtask's undecided transactions with their events.
-pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<(String, Vec<u8>)>> {
+pub async fn load(conn: &mut impl Reader, target: &FenceTarget) -> Result<Vec<(String, Vec<u8>)>> {
     select(conn, target, "xid NOT LIKE '@%'").await
 }
 
 async fn select(
-    conn: &mut Conn,
+    conn: &mut impl Reader,
     target: &FenceTarget,
     which: &str,
 ) -> Result<Vec<(String, Vec<u8>)>> {
@@ -125,7 +125,7 @@ async fn select(
         target.condition()
     );
     let rows: Vec<Row> =
-        conn.query(sql).await.map_err(Error::query("read the prepared transactions"))?;
+        typed::rows(conn, &sql).await.map_err(Error::query("read the prepared transactions"))?;
     let mut transactions: Vec<(String, Vec<u8>)> = Vec::new();
 
     for row in &rows {

@@ -15,12 +15,9 @@ use std::{
 use dm_config::subtask::copy_rules::CopyRules;
 use dm_fence::Existence;
 use dm_model::{SourceId, TableName, quoting::literal};
-use dm_mysql::{Error, Result, catalog::schema, error_number, query::typed};
+use dm_mysql::{Error, Reader, Result, catalog::schema, error_number, query::typed};
 use dm_rules::{other_sources::ExcludedShard, reference};
-use mysql_async::{
-    Conn, Row,
-    prelude::{FromRow, Queryable},
-};
+use mysql_async::{Conn, Row, prelude::FromRow};
 use serde::{Deserialize, Serialize};
 
 use super::table_def;
@@ -78,7 +75,7 @@ pub fn put(target: &FenceTarget, selection: &Selection) -> SqlWrite {
 ///
 /// # Errors
 /// The target does not answer, or the stored text is not valid.
-pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Option<Selection>> {
+pub async fn load(conn: &mut impl Reader, target: &FenceTarget) -> Result<Option<Selection>> {
     Ok(read(conn, target, &target.condition()).await?.into_values().next())
 }
 
@@ -87,7 +84,7 @@ pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Option<Select
 /// # Errors
 /// As [`load`].
 pub async fn load_of_task(
-    conn: &mut Conn,
+    conn: &mut impl Reader,
     target: &FenceTarget,
 ) -> Result<BTreeMap<String, Selection>> {
     read(conn, target, &format!("task = {}", literal(target.subtask.task.as_str()))).await
@@ -242,7 +239,7 @@ pub fn forget_sql(target: &FenceTarget, source: &SourceId) -> String {
 }
 
 async fn read(
-    conn: &mut Conn,
+    conn: &mut impl Reader,
     target: &FenceTarget,
     condition: &str,
 ) -> Result<BTreeMap<String, Selection>> {
@@ -252,7 +249,7 @@ async fn read(
     let table = target.table(FACT);
     let sql =
         format!("SELECT source, {COLUMN} FROM {table} WHERE {condition} AND {COLUMN} IS NOT NULL");
-    let rows: Vec<Row> = match conn.query(sql).await {
+    let rows: Vec<Row> = match typed::rows(conn, &sql).await {
         Err(error) if schema::is_absent(&error) => Vec::new(),
         Err(error) if error_number::number(&error) == Some(ER_BAD_FIELD_ERROR) => Vec::new(),
         rows => rows.map_err(Error::query("read what the sources have migrated"))?,

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use dm_fence::SequenceNumber;
 use dm_model::{TableName, quoting::literal};
-use dm_mysql::{Error, Result};
-use mysql_async::{Conn, Row, prelude::Queryable};
+use dm_mysql::{Error, Reader, Result, query::typed};
+use mysql_async::Row;
 
 use crate::fence::{FenceTarget, SqlWrite, row::column, tables::TABLE_CHECK};
 
@@ -39,14 +39,15 @@ pub fn remove(target: &FenceTarget, table: &TableName, ddl: SequenceNumber) -> S
 }
 
 pub async fn load(
-    conn: &mut Conn,
+    conn: &mut impl Reader,
     target: &FenceTarget,
 ) -> Result<BTreeMap<TableName, SequenceNumber>> {
     let name = target.table(TABLE_CHECK);
     let own = target.condition();
     let sql = format!("SELECT src_schema, src_table, sequence_number FROM {name} WHERE {own}");
-    let rows: Vec<Row> =
-        conn.query(sql).await.map_err(Error::query("read which tables have to be compared"))?;
+    let rows: Vec<Row> = typed::rows(conn, &sql)
+        .await
+        .map_err(Error::query("read which tables have to be compared"))?;
 
     let read = |row: &Row| {
         let text = |at, name| column::<String>(row, TABLE_CHECK, at, name);

@@ -17,7 +17,7 @@ use dm_model::{
     TableName,
     quoting::{literal, literal_or_null},
 };
-use dm_mysql::{Error, Result};
+use dm_mysql::{Error, Reader, Result, query::typed};
 use mysql_async::{
     Conn, Row,
     prelude::{FromValue, Queryable},
@@ -203,14 +203,17 @@ pub(crate) fn only_tables(mut texts: BTreeMap<TableName, String>) -> BTreeMap<Ta
 }
 
 /// All definitions of the subtask, by table and transaction.
-pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<TableDefRow>> {
+pub async fn load(conn: &mut impl Reader, target: &FenceTarget) -> Result<Vec<TableDefRow>> {
     let mut rows = load_with_schemas(conn, target).await?;
     rows.retain(|row| !row.table.table.is_empty());
     Ok(rows)
 }
 
 /// As [`load`], with the defaults of schemas. These have an empty table name.
-pub async fn load_with_schemas(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<TableDefRow>> {
+pub async fn load_with_schemas(
+    conn: &mut impl Reader,
+    target: &FenceTarget,
+) -> Result<Vec<TableDefRow>> {
     const TABLE: &str = tables::TABLE_DEF;
 
     let sql = format!(
@@ -219,7 +222,7 @@ pub async fn load_with_schemas(conn: &mut Conn, target: &FenceTarget) -> Result<
         target.condition()
     );
     let rows: Vec<Row> =
-        conn.query(sql).await.map_err(Error::query("read the stored definitions"))?;
+        typed::rows(conn, &sql).await.map_err(Error::query("read the stored definitions"))?;
 
     let read = |row: &Row| {
         Ok(TableDefRow {

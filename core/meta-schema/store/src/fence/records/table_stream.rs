@@ -7,7 +7,7 @@
 
 use dm_fence::{SequenceNumber, StreamId, TableProgress};
 use dm_model::{TableName, quoting::literal};
-use dm_mysql::{Error, Result, catalog::schema};
+use dm_mysql::{Error, Reader, Result, catalog::schema, query::typed};
 use mysql_async::{Conn, Row, prelude::Queryable};
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -66,7 +66,7 @@ pub fn clear(target: &FenceTarget) -> SqlWrite {
 
 /// All rows of the subtask, each with its reason.
 pub async fn load<R: DeserializeOwned>(
-    conn: &mut Conn,
+    conn: &mut impl Reader,
     target: &FenceTarget,
 ) -> Result<Vec<(TableName, TableProgress, R)>> {
     let read = |row: &Row| {
@@ -109,23 +109,23 @@ pub async fn detached_tables(conn: &mut Conn, target: &FenceTarget) -> Result<Ve
 }
 
 /// Whether the subtask has no rows here, so that the main stream's checkpoint holds for all tables.
-pub async fn is_empty(conn: &mut Conn, target: &FenceTarget) -> Result<bool> {
+pub async fn is_empty(conn: &mut impl Reader, target: &FenceTarget) -> Result<bool> {
     Ok(select(conn, target, "", " LIMIT 1").await?.is_empty())
 }
 
 async fn select(
-    conn: &mut Conn,
+    conn: &mut impl Reader,
     target: &FenceTarget,
     more_columns: &str,
     tail: &str,
 ) -> Result<Vec<Row>> {
     let table = target.table(TABLE_STREAM);
     let condition = target.condition();
-    match conn
-        .query(format!(
-            "SELECT src_schema, src_table{more_columns} FROM {table} WHERE {condition}{tail}"
-        ))
-        .await
+    match typed::rows(
+        conn,
+        &format!("SELECT src_schema, src_table{more_columns} FROM {table} WHERE {condition}{tail}"),
+    )
+    .await
     {
         Err(error) if schema::is_absent(&error) => Ok(Vec::new()),
         rows => rows.map_err(Error::query("read which tables are detached from the main stream")),

@@ -12,9 +12,9 @@ use dm_model::{
     quoting::{literal, literal_or_null},
     server::galera::Node,
 };
-use dm_mysql::{Connector, Purpose, Result, catalog::schema, error_number};
+use dm_mysql::{Connector, Purpose, Reader, Result, catalog::schema, error_number, query::typed};
 use dm_original_checkpoint::{handover::Handover, replay::Replay};
-use mysql_async::{Conn, Row, prelude::Queryable};
+use mysql_async::Row;
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
@@ -127,7 +127,7 @@ fn json_or_null(value: Option<&impl Serialize>) -> String {
 }
 
 /// What is stored about the subtask; nothing where the tables do not exist yet.
-pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<TaskFacts> {
+pub async fn load(conn: &mut impl Reader, target: &FenceTarget) -> Result<TaskFacts> {
     const TABLE: &str = tables::FACT;
 
     let sql = format!(
@@ -136,7 +136,7 @@ pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<TaskFacts> {
         target.table(TABLE),
         target.condition()
     );
-    let row: Option<Row> = match conn.query_first(sql).await {
+    let row: Option<Row> = match typed::first(conn, &sql).await {
         Ok(row) => row,
         Err(error) if schema::is_absent(&error) => None,
         Err(source) => {
@@ -164,7 +164,7 @@ pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<TaskFacts> {
 
 /// [`Fact::UnseenTables`] of all sources of the task that have stored it.
 pub async fn unseen_tables(
-    conn: &mut Conn,
+    conn: &mut impl Reader,
     target: &FenceTarget,
 ) -> Result<BTreeMap<String, Vec<TableName>>> {
     const TABLE: &str = tables::FACT;
@@ -176,8 +176,7 @@ pub async fn unseen_tables(
          AND unseen_tables IS NOT NULL"
     );
 
-    let rows: Vec<Row> = conn
-        .query(sql)
+    let rows: Vec<Row> = typed::rows(conn, &sql)
         .await
         .map_err(dm_mysql::Error::query("read the tables of other sources"))?;
     let read = |row: &Row| {
@@ -190,7 +189,7 @@ pub async fn unseen_tables(
 /// The id of the last [`Fact::TableCommand`], unless it was for an earlier subtask of the same
 /// name.
 pub async fn last_table_command(
-    conn: &mut Conn,
+    conn: &mut impl Reader,
     target: &FenceTarget,
     created: u64,
 ) -> Result<Option<u64>> {
@@ -199,8 +198,7 @@ pub async fn last_table_command(
         target.table(tables::FACT),
         target.condition()
     );
-    let text: Option<Option<String>> = conn
-        .query_first(sql)
+    let text: Option<Option<String>> = typed::first(conn, &sql)
         .await
         .map_err(dm_mysql::Error::query("read the last command for a table"))?;
 
@@ -212,41 +210,47 @@ pub async fn last_table_command(
 }
 
 /// [`Fact::Replay`]. The meta tables must exist.
-pub async fn replay(conn: &mut Conn, target: &FenceTarget) -> Result<Option<Replay>> {
+pub async fn replay(conn: &mut impl Reader, target: &FenceTarget) -> Result<Option<Replay>> {
     json(conn, target, "replay").await
 }
 
 /// [`Fact::Handover`]. The meta tables must exist.
-pub async fn handover(conn: &mut Conn, target: &FenceTarget) -> Result<Option<Handover>> {
+pub async fn handover(conn: &mut impl Reader, target: &FenceTarget) -> Result<Option<Handover>> {
     json(conn, target, "handover").await
 }
 
 /// [`Fact::CopyRules`]. The meta tables must exist.
-pub async fn copy_rules(conn: &mut Conn, target: &FenceTarget) -> Result<Option<CopyRules>> {
+pub async fn copy_rules(conn: &mut impl Reader, target: &FenceTarget) -> Result<Option<CopyRules>> {
     json(conn, target, "copy_rules").await
 }
 
 /// [`Fact::ListedRules`]. The meta tables must exist.
-pub async fn listed_rules(conn: &mut Conn, target: &FenceTarget) -> Result<Option<CopyRules>> {
+pub async fn listed_rules(
+    conn: &mut impl Reader,
+    target: &FenceTarget,
+) -> Result<Option<CopyRules>> {
     json(conn, target, "listed_rules").await
 }
 
 /// [`Fact::IgnoredColumns`]. The meta tables must exist.
 pub async fn ignored_columns(
-    conn: &mut Conn,
+    conn: &mut impl Reader,
     target: &FenceTarget,
 ) -> Result<Vec<dm_projection::Rule>> {
     Ok(json(conn, target, "ignored_columns").await?.unwrap_or_default())
 }
 
 /// [`Fact::RealTables`]; empty where the meta tables are missing, or those of an earlier release.
-pub async fn real_tables(conn: &mut Conn, config: &SubtaskConfig) -> Result<BTreeSet<TableName>> {
+pub async fn real_tables(
+    conn: &mut impl Reader,
+    config: &SubtaskConfig,
+) -> Result<BTreeSet<TableName>> {
     Ok(json_if_present(conn, config, "real_tables").await?.unwrap_or_default())
 }
 
 /// [`Fact::GaleraNode`]; `None` also where the meta tables are missing, or those of an earlier
 /// release.
-pub async fn galera_node(conn: &mut Conn, config: &SubtaskConfig) -> Result<Option<Node>> {
+pub async fn galera_node(conn: &mut impl Reader, config: &SubtaskConfig) -> Result<Option<Node>> {
     json_if_present(conn, config, "galera_node").await
 }
 
@@ -279,7 +283,7 @@ pub async fn recall_real_tables(config: &mut SubtaskConfig) -> Result<()> {
 
 /// As [`json`], but the table or the column may be missing.
 async fn json_if_present<T: DeserializeOwned>(
-    conn: &mut Conn,
+    conn: &mut impl Reader,
     config: &SubtaskConfig,
     name: &'static str,
 ) -> Result<Option<T>> {
@@ -289,7 +293,7 @@ async fn json_if_present<T: DeserializeOwned>(
         literal(config.id.task.as_str()),
         literal(config.id.source.as_str())
     );
-    let row: Option<Row> = match conn.query_first(sql).await {
+    let row: Option<Row> = match typed::first(conn, &sql).await {
         Err(error) if schema::is_absent(&error) => None,
         Err(error) if error_number::number(&error) == Some(NO_SUCH_COLUMN) => None,
         row => row.map_err(dm_mysql::Error::query("read the facts about the subtask"))?,
@@ -299,7 +303,7 @@ async fn json_if_present<T: DeserializeOwned>(
 }
 
 async fn json<T: DeserializeOwned>(
-    conn: &mut Conn,
+    conn: &mut impl Reader,
     target: &FenceTarget,
     name: &'static str,
 ) -> Result<Option<T>> {
@@ -308,8 +312,7 @@ async fn json<T: DeserializeOwned>(
         target.table(tables::FACT),
         target.condition()
     );
-    let row: Option<Row> = conn
-        .query_first(sql)
+    let row: Option<Row> = typed::first(conn, &sql)
         .await
         .map_err(dm_mysql::Error::query("read the facts about the subtask"))?;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use dm_fence::{OwnerSession, RegisteredSession};
 use dm_model::quoting::literal;
-use dm_mysql::{Error, Result, ServerFacts, query::typed};
+use dm_mysql::{Error, Reader, Result, ServerFacts, query::typed};
 use mysql_async::{Conn, Row, prelude::Queryable};
 use tokio::time::{Instant, sleep};
 
@@ -53,7 +53,7 @@ pub(crate) fn forget_sql(target: &FenceTarget) -> String {
 
 /// Fails with [`StoreError::LiveOwner`] if a worker of other masters keeps its session open.
 pub(crate) async fn refuse_live(
-    conn: &mut Conn,
+    conn: &mut impl Reader,
     facts: &ServerFacts,
     target: &FenceTarget,
 ) -> Result<()> {
@@ -79,18 +79,18 @@ pub(crate) async fn refuse_live(
     Ok(())
 }
 
-async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Option<OwnerSession>> {
+async fn read(conn: &mut impl Reader, target: &FenceTarget) -> Result<Option<OwnerSession>> {
     let table = target.table(OWNER_SESSION);
     let sql = format!("SELECT owner FROM {table} WHERE {}", target.condition());
     let row: Option<Row> =
-        conn.query_first(sql).await.map_err(Error::query("read the owner's session"))?;
+        typed::first(conn, &sql).await.map_err(Error::query("read the owner's session"))?;
 
     row.map(|row| json_column(&row, OWNER_SESSION, 0, "owner")).transpose()
 }
 
 /// The host from which `session` is connected; `None` if it has ended.
 async fn client_host(
-    conn: &mut Conn,
+    conn: &mut impl Reader,
     facts: &ServerFacts,
     session: &RegisteredSession,
 ) -> Result<Option<String>> {

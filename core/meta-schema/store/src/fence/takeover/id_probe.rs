@@ -6,18 +6,17 @@
 //!
 //! See the test `inserts_outlast_the_frozen_owner_of_the_counters_on_several_tidb_servers`.
 
-use dm_mysql::connector::server_watch;
-use mysql_async::{Conn, prelude::Queryable};
+use dm_mysql::{Reader, connector::server_watch, query::typed};
 
 use crate::fence::FenceTarget;
 
-pub(super) async fn provide(conn: &mut Conn, target: &FenceTarget) {
+pub(super) async fn provide(conn: &mut impl Reader, target: &FenceTarget) {
     let table = target.table(server_watch::ID_PROBE_TABLE);
     let sql = format!(
         "CREATE TABLE IF NOT EXISTS {table} (id INT PRIMARY KEY AUTO_INCREMENT) \
          /*T![auto_id_cache] AUTO_ID_CACHE=1 */"
     );
-    if let Err(error) = conn.query_drop(sql).await {
+    if let Err(error) = typed::execute(conn, &sql).await {
         tracing::warn!(%error, table, "cannot create the table that tests TiDB's ID counters");
     }
 
