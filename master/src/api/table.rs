@@ -123,8 +123,7 @@ pub(crate) async fn operate(
 
     let mut loss = None;
     if action == TableAction::Copy && !found.is_empty() && consent::is_needed(&state, &task) {
-        let tables: Vec<_> = found.iter().map(|(id, command)| (*id, &command.table)).collect();
-        loss = Some(Box::pin(consent::of_table_copy(context, leading, &request, &tables)).await?);
+        loss = Some(Box::pin(consent::of_table_copy(context, leading, &request)).await?);
     }
 
     if !request.dry_run {

@@ -283,6 +283,7 @@ pub const CRATE_RULES: &[CrateRule] = &[
             "dm-config",
             "dm-copy",
             "dm-copy-plan",
+            "dm-cutover-rules",
             "dm-ddl",
             "dm-feed",
             "dm-fence",

@@ -62,6 +62,9 @@ pub struct Config {
     pub dialect: Dialect,
     /// Translates DDL for the target.
     pub translator: Arc<Translator>,
+    /// The target is a former primary, and may have the only copy of a late write. Only an operator
+    /// may have its rows overwritten by a repair.
+    pub is_reverse: bool,
     /// The target checks foreign keys.
     pub parent_keys: bool,
     /// DM replays foreign-key cascades itself, because the source does not log them and the target

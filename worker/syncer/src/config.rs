@@ -4,6 +4,7 @@
 //! a stored `binlog` command.
 
 use dm_config::SubtaskConfig;
+use dm_cutover_rules::rollback_plan;
 use dm_ddl::Timestamps;
 use dm_model::{
     BinlogPosition, UnixMillis,
@@ -61,6 +62,7 @@ pub(super) fn engine(
 ) -> Result<Config, Failure> {
     let config = &ownership.config;
     // If the target checks foreign keys, a row also conflicts with the rows of its parents.
+    let is_reverse = ownership.context.assignment.task_yaml.starts_with(rollback_plan::HEADER);
     let parent_keys = checks_foreign_keys(config);
     let mode = match (config.sync.row_by_row, config.sync.safe_mode) {
         (true, safe) => WriteMode { safe, ..WriteMode::SINGLE },
@@ -91,9 +93,10 @@ pub(super) fn engine(
             zone: filter_zone,
         },
         has_condition: false,
-        allows_auto_copy: config.allows_auto_copy(),
+        allows_auto_copy: config.allows_auto_copy() && !is_reverse,
         dialect: dialect(ownership),
         translator: ownership.translator.clone(),
+        is_reverse,
         parent_keys,
         cascades: ownership.applies_cascades(),
         mode,

@@ -7,7 +7,7 @@
 use dm_cutover_machine::Step;
 use dm_cutover_rules::rollback_plan::HEADER;
 use dm_model::{
-    SourceId, SubtaskId, TableName, TaskName,
+    SourceId, TaskName,
     error::{Class, Code, Level, Report, Retry, Scope},
     human::plural,
     shell_word,
@@ -54,30 +54,26 @@ pub(crate) fn is_needed(state: &State, task: &TaskName) -> bool {
         })
 }
 
-/// What the copy of these tables destroys, each named as in its source. Unlike a repair, a copy
-/// also replaces the rows that validation has not found yet, so it always needs consent.
+/// What a table copy may destroy. It also copies the tables that foreign keys connect with the
+/// named one, which only the worker knows, so the rows of all tables are listed. Unlike a repair, it
+/// replaces rows that validation has not found yet, so it always needs consent.
 pub(crate) async fn of_table_copy(
     context: &Context,
     leading: &LeaderState,
     request: &pb::OperateTableRequest,
-    tables: &[(&SubtaskId, &TableName)],
 ) -> Result<pb::RowLoss, ApiError> {
     let mut consent = Consent::new(&format!("copy {}", request.table));
-    for (id, table) in tables {
-        let sources = [id.source.to_string()];
-        for mut records in Records::of_task(context, leading, &request.task, &sources).await? {
-            let mut selection = Selection { states: Some(UNRESOLVED), ..Selection::default() };
-            while let Some(page) = records.next_page(&mut selection).await? {
-                for stored in page.iter().filter(|it| is_part_of(&it.difference.source, table)) {
-                    consent.add(&id.source, stored);
-                }
-            }
+    for mut records in Records::of_task(context, leading, &request.task, &request.sources).await? {
+        let mut selection = Selection { states: Some(UNRESOLVED), ..Selection::default() };
+        while let Some(page) = records.next_page(&mut selection).await? {
+            page.iter().for_each(|stored| consent.add(&records.config.id.source, stored));
         }
     }
 
     let warning = format!(
-        "The copy replaces all rows of the table in the task's target. Validation knows of {} \
-         there that the source lacks, and there may be more. {ONLY_COPY}",
+        "The copy replaces all rows of this table, and of those that foreign keys connect with it. \
+         In all tables of the task's target, validation knows of {} that the source lacks, and \
+         there may be more. {ONLY_COPY}",
         plural(consent.loss.n_rows(), "row")
     );
     let words = [request.task.as_str(), &request.table].map(shell_word).join(" ");
@@ -152,12 +148,4 @@ impl Consent {
         let note = self.rows.note();
         pb::RowLoss { id, warning, rows: self.rows.items, note, command: words.join(" ") }
     }
-}
-
-/// `copied` can be a whole database. Replication may spell a name in another case than validation,
-/// and a row too many is harmless here.
-fn is_part_of(table: &TableName, copied: &TableName) -> bool {
-    let is_same = |a: &str, b: &str| a.to_lowercase() == b.to_lowercase();
-    is_same(&table.schema, &copied.schema)
-        && (copied.table.is_empty() || is_same(&table.table, &copied.table))
 }

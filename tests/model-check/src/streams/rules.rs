@@ -236,6 +236,7 @@ fn config() -> Config {
         }),
         has_condition: false,
         allows_auto_copy: false,
+        is_reverse: false,
         parent_keys: false,
         cascades: false,
         mode: WriteMode::NORMAL,

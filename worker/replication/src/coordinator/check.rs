@@ -247,6 +247,12 @@ impl Coordinator {
                 Some(CheckResult::Equal | CheckResult::Reported | CheckResult::NotInSource) => {
                     return Some(CheckStep::End(table, check.ddl));
                 }
+                Some(CheckResult::Different) if self.config.is_reverse => {
+                    let why = "it differs from its source, and its rows in the former primary may \
+                               be the only copy of a late write";
+                    let state = unrepaired(&table, why);
+                    return Some(CheckStep::Suspend(table, state));
+                }
                 Some(CheckResult::Different) => {
                     // A shard is copied automatically, unless cascades reach it: such a child is
                     // compared after each copy, so it could be copied for ever.

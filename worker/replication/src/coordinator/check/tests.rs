@@ -87,6 +87,18 @@ fn only_a_difference_leads_to_a_repair() {
 }
 
 #[test]
+fn a_reverse_task_repairs_nothing_by_itself() {
+    let mut config = config(Shape::MariaDb);
+    config.is_reverse = true;
+    let core = Coordinator::new(Arc::new(config), Metadata::default(), Vec::new());
+    let mut fixture = Fixture { core, now: 0, is_main_behind: false };
+
+    fixture.commit_ddl(1, true);
+    fixture.compare(CheckResult::Different);
+    assert!(matches!(fixture.next(), Some(CheckStep::Suspend(_, TableState::Refused(_)))));
+}
+
+#[test]
 fn every_step_waits_for_the_main_stream() {
     let mut fixture = Fixture::new();
     for _ in 0..3 {
