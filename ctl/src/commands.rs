@@ -280,7 +280,7 @@ async fn repeat<Q: Clone, A>(
         let Some(error) = transient_error(&retries, &attempt) else { return rpc(attempt) };
         let is_first_failure = !retries.has_failed();
 
-        if !retries.once_more().await {
+        if !retries.once_more(&error).await {
             return match attempt {
                 Err(status) if may_have_effect => Err(failure::unanswered(&status)),
                 attempt => rpc(attempt),

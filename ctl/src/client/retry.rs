@@ -53,8 +53,13 @@ impl Retries {
         self.failing_since.is_some()
     }
 
-    /// Notes a failure and waits for a moment. True if there is time for another attempt.
-    pub(crate) async fn once_more(&mut self) -> bool {
+    /// Notes a failure and waits for a moment. True if there is time for another attempt. A master
+    /// that is only busy is asked until the `rpc_timeout`.
+    pub(crate) async fn once_more(&mut self, error: &str) -> bool {
+        if error_text::parse_or_plain(error).err_code == OVERLOADED {
+            self.failing_since = None;
+        }
+
         let failing_since = *self.failing_since.get_or_insert_with(Instant::now);
         sleep(PAUSE).await;
         failing_since.elapsed() < RETRY_PERIOD && self.begun.elapsed() < self.rpc_timeout
