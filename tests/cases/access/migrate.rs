@@ -129,7 +129,7 @@ async fn a_viewer_sees_no_secret(shop: &Shop) -> Result<()> {
     let records = [
         "admin token admin done operate-source create shop-1",
         "admin token admin done start-task shop",
-        "admin token admin done cutover --dry-run shop",
+        "admin token admin refused cutover --dry-run shop",
         "vi viewer denied stop-task shop",
     ];
 
