@@ -167,11 +167,12 @@ impl Watch {
     }
 
     /// Lets a [resumed](Self::resume) watch continue from a
-    /// [`marked_summary`](Self::marked_summary).
+    /// [`marked_summary`](Self::marked_summary). A source with a binlog keeps its cursor: the
+    /// summary that a cutover to TiDB has stored is about the target.
     #[must_use]
     pub fn with_summary(mut self, marked: &str) -> Self {
         if let ([source_watch], Some(summary)) = (&mut self.0[..], Summary::after_commit(marked)) {
-            source_watch.write_log = Some(WriteLog::Summary(summary));
+            source_watch.write_log.get_or_insert(WriteLog::Summary(summary));
         }
         self
     }

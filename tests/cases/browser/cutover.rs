@@ -36,10 +36,10 @@ pub(crate) async fn there_and_back(it: Fixture) -> Result<()> {
     it.page.finish().await
 }
 
-/// Accepts every finding of the checklist, cuts over, and rolls back by comparison.
-pub(crate) async fn into_another_product_and_back(it: Fixture) -> Result<()> {
+/// Accepts every finding of the checklist, and cuts over.
+pub(crate) async fn into_another_product(it: &Fixture) -> Result<()> {
     let page = &it.page;
-    Box::pin(replicate(&it)).await?;
+    Box::pin(replicate(it)).await?;
     it.target.execute_as_root(&APPLICATION).await?;
 
     page.open(TAB).await?;
@@ -50,7 +50,13 @@ pub(crate) async fn into_another_product_and_back(it: Fixture) -> Result<()> {
     page.follow("[data-action=cutover]").await?;
     confirm(page, "cutover").await?;
     page.text("[data-cutover='Cut over']").await?;
-    page.audit("cutover-done").await?;
+    page.audit("cutover-done").await
+}
+
+/// The rollback is by comparison.
+pub(crate) async fn into_another_product_and_back(it: Fixture) -> Result<()> {
+    let page = &it.page;
+    Box::pin(into_another_product(&it)).await?;
 
     it.target.execute_as_root(&["INSERT INTO billing.invoices VALUES (101, 1, 'new')"]).await?;
     page.follow("[data-action=rollback]").await?;

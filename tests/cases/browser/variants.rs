@@ -43,3 +43,16 @@ async fn a_cutover_into_tidb() -> Result<()> {
     let fixture = Box::pin(Fixture::start_with_tidb(1)).await?;
     Box::pin(cutover::into_another_product_and_back(fixture)).await
 }
+
+#[tokio::test]
+#[ignore = "needs TiDB"]
+async fn a_late_write_is_found_after_a_cutover_into_tidb() -> Result<()> {
+    let it = Box::pin(Fixture::start_with_tidb(1)).await?;
+    Box::pin(cutover::into_another_product(&it)).await?;
+
+    let late_write = ["SET GLOBAL super_read_only = OFF", "DELETE FROM billing.payments LIMIT 1"];
+    it.sources[0].execute_as_root(&late_write).await?;
+    it.page.text("[data-cutover='Late writes']").await?;
+
+    it.page.finish().await
+}
