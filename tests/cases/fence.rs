@@ -61,6 +61,7 @@ macro_rules! on_tidb {
 mod ddl;
 mod owner_watch;
 mod records;
+mod round_trips;
 mod single_statement;
 mod tidb;
 

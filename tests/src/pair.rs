@@ -43,6 +43,8 @@ pub struct Pair {
     pub target_port: Option<u16>,
     /// Where the source is reached, when not at its own port.
     pub source_port: Option<u16>,
+    /// Neither connection uses TLS, so that a proxy can read the statements.
+    pub disables_tls: bool,
     pub start_time: Option<String>,
     /// Which subtask of this name it is: one that was stopped and started again is another.
     pub created: u64,
@@ -107,6 +109,7 @@ impl Pair {
             syncer: "worker-count: 4".to_owned(),
             target_port: None,
             source_port: None,
+            disables_tls: false,
             start_time: None,
             created: 1,
             epoch: AtomicU64::new(0),
@@ -191,9 +194,16 @@ impl Pair {
             );
         }
 
+        let mut source_yaml = self.source_yaml();
+        if self.disables_tls {
+            for yaml in [&mut task_yaml, &mut source_yaml] {
+                *yaml = yaml.replace("password: dm", "password: dm, ssl-mode: DISABLED");
+            }
+        }
+
         let subtask = Subtask {
             task_yaml,
-            source_yaml: self.source_yaml(),
+            source_yaml,
             created: self.created,
             start_time: self.start_time.clone(),
             operators,

@@ -1,5 +1,7 @@
 //! A TCP proxy that makes a server seem distant. It adds latency, and does not limit the bandwidth.
 
+pub mod trace;
+
 use std::{
     io,
     net::Ipv4Addr,
@@ -22,6 +24,8 @@ use tokio::{
     time::{Instant, sleep, sleep_until},
 };
 
+use self::trace::{Direction, Tap, Trace};
+
 const READ_BYTES: usize = 64 * 1024;
 /// With [`READ_BYTES`], this is a TCP window of at most 16 MiB.
 const N_IN_FLIGHT: usize = 256;
@@ -38,13 +42,26 @@ impl DelayProxy {
     /// # Errors
     /// No loopback port is free.
     pub async fn start(server_port: u16, round_trip: Duration) -> Result<Self> {
+        Self::listen(server_port, round_trip, None).await
+    }
+
+    /// Also reports its traffic to `trace`.
+    ///
+    /// # Errors
+    /// No loopback port is free.
+    pub async fn traced(server_port: u16, round_trip: Duration, trace: Trace) -> Result<Self> {
+        Self::listen(server_port, round_trip, Some(trace)).await
+    }
+
+    async fn listen(server_port: u16, round_trip: Duration, trace: Option<Trace>) -> Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let port = listener.local_addr()?.port();
         let n_requests = Arc::new(AtomicUsize::new(0));
         let counter = Arc::clone(&n_requests);
         let listener = tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
-                tokio::spawn(serve(client, server_port, round_trip, Arc::clone(&counter)));
+                let tap = trace.as_ref().map(Trace::tap).unwrap_or_default();
+                tokio::spawn(serve(client, server_port, round_trip, Arc::clone(&counter), tap));
             }
         });
 
@@ -73,6 +90,7 @@ async fn serve(
     server_port: u16,
     round_trip: Duration,
     n_requests: Arc<AtomicUsize>,
+    tap: Tap,
 ) -> io::Result<()> {
     // TCP's handshake
     sleep(round_trip).await;
@@ -84,8 +102,8 @@ async fn serve(
     let (from_server, to_server) = server.split();
     let n_replies = AtomicUsize::new(0);
     tokio::try_join!(
-        forward(from_client, to_server, round_trip / 2, &n_requests),
-        forward(from_server, to_client, round_trip / 2, &n_replies)
+        forward(from_client, to_server, round_trip / 2, &n_requests, (&tap, Direction::Request)),
+        forward(from_server, to_client, round_trip / 2, &n_replies, (&tap, Direction::Reply))
     )?;
 
     Ok(())
@@ -96,6 +114,7 @@ async fn forward(
     mut to: WriteHalf<'_>,
     delay: Duration,
     n_reads: &AtomicUsize,
+    (tap, direction): (&Tap, Direction),
 ) -> io::Result<()> {
     let (sender, mut in_flight) = mpsc::channel(N_IN_FLIGHT);
     let read = async move {
@@ -103,9 +122,9 @@ async fn forward(
         loop {
             let n_bytes = from.read(&mut buffer).await?;
             n_reads.fetch_add(1, Ordering::Relaxed);
-            if n_bytes == 0
-                || sender.send((Instant::now() + delay, buffer[..n_bytes].to_vec())).await.is_err()
-            {
+            let bytes = buffer[..n_bytes].to_vec();
+            tap.on_sent(direction, &bytes);
+            if n_bytes == 0 || sender.send((Instant::now() + delay, bytes)).await.is_err() {
                 return Ok(());
             }
         }
@@ -114,6 +133,7 @@ async fn forward(
     let write = async {
         while let Some((arrival, bytes)) = in_flight.recv().await {
             sleep_until(arrival).await;
+            tap.on_arrived(direction);
             to.write_all(&bytes).await?;
         }
         to.shutdown().await
