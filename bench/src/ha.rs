@@ -57,6 +57,8 @@ pub enum Part {
     WorkerStop,
     /// It cannot reach any master, but both databases.
     WorkerCut,
+    /// SIGKILL of a worker whose source and target are 30 ms away.
+    WorkerFar,
     /// No master runs for a minute.
     MastersDown,
     /// Every process is ended and started again, one after the other.
@@ -75,7 +77,7 @@ pub enum Part {
 }
 
 impl Part {
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::Transfer,
         Self::LeaderKill,
         Self::LeaderStop,
@@ -86,6 +88,7 @@ impl Part {
         Self::WorkerKill,
         Self::WorkerStop,
         Self::WorkerCut,
+        Self::WorkerFar,
         Self::MastersDown,
         Self::Rolling,
         Self::ColdStart,
@@ -103,6 +106,7 @@ impl Part {
                 | Self::Scale
                 | Self::Locks
                 | Self::Promotion
+                | Self::WorkerFar
                 | Self::Fleet
         )
     }
@@ -178,6 +182,11 @@ pub async fn run(options: &Options, out: &mut dyn Write) -> Result<bool> {
         promotion::run(options.n_samples, &disk, &mut table).await?;
     }
 
+    if options.parts.contains(&Part::WorkerFar) {
+        let far = worker::distance::run(options.n_samples, folder.path(), &disk, &mut table);
+        Box::pin(far).await?;
+    }
+
     if options.parts.contains(&Part::Fleet) {
         let folder = folder.path().join("fleet");
         Box::pin(fleet::run(
@@ -225,6 +234,7 @@ async fn one(
         | Part::Scale
         | Part::Locks
         | Part::Promotion
+        | Part::WorkerFar
         | Part::Fleet => Ok(()),
     }
 }

@@ -1,6 +1,8 @@
 //! Faults of the worker that runs a source, and how long it takes until another one has applied a
 //! transaction.
 
+pub mod distance;
+
 use std::{
     io::Write,
     time::{Duration, Instant},
