@@ -127,7 +127,7 @@ impl Found {
         );
         let digest = format!("JSON_UNQUOTE(JSON_EXTRACT(table_info, '$.{DIGEST}'))");
 
-        let (.., global, handover, rows, has_all_tables, table_defs, has_xa, replay, points) = batch!(conn =>
+        let read = batch!(conn =>
             execute(conn, "BEGIN"),
             execute(conn, &reserve),
             global_point(conn, target, Lock::ForUpdate),
@@ -138,7 +138,9 @@ impl Found {
             has_undecided_xa(conn, target),
             task_fact::replay(conn, target),
             table_points(conn, target, &digest),
-        )?;
+        );
+        let (.., global, handover, rows, has_all_tables, table_defs, has_xa, replay, points) =
+            read?;
 
         Ok(Self {
             global,
