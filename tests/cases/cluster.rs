@@ -32,6 +32,7 @@ mod secrets;
 mod shard_locks;
 mod shards;
 mod skipped_columns;
+mod slow_start;
 mod start_position;
 mod stopping;
 mod stores;

@@ -178,7 +178,10 @@ pub async fn finish_pass(subtask: Subtask) -> Result<(), Report> {
 ///
 /// # Errors
 /// The subtask has never run, or a server has failed repeatedly.
-pub async fn compare_idle(config: SubtaskConfig, peers: Vec<SubtaskConfig>) -> Result<(), Report> {
+pub async fn compare_idle(
+    config: SubtaskConfig,
+    peers: Vec<Arc<SubtaskConfig>>,
+) -> Result<(), Report> {
     let prepare = async {
         let mut store = ValidationStore::connect(&config).await?;
         let epoch = store.owner().await?.ok_or(Error::NeverRun)?;
