@@ -55,8 +55,8 @@ pub(crate) fn is_needed(state: &State, task: &TaskName) -> bool {
 }
 
 /// What a table copy may destroy. It also copies the tables that foreign keys connect with the
-/// named one, which only the worker knows, so the rows of all tables are listed. Unlike a repair, it
-/// replaces rows that validation has not found yet, so it always needs consent.
+/// named one, which only the worker knows, so the rows of all tables are listed. Unlike a repair,
+/// it replaces rows that validation has not found yet, so it always needs consent.
 pub(crate) async fn of_table_copy(
     context: &Context,
     leading: &LeaderState,
