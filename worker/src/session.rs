@@ -131,7 +131,7 @@ pub struct SessionService {
     session_id: u64,
     cluster_id: Option<ClusterId>,
     keys: Keys,
-    desired: watch::Sender<Option<Assignments>>,
+    received: Received,
     leader: watch::Sender<Option<Channel>>,
     /// When a master first answered that another process has this worker's name.
     name_refused_since: Option<Instant>,
@@ -142,6 +142,12 @@ pub struct SessionService {
     /// The newest leader that a majority has confirmed. Older leaders are ignored.
     newest: Newest,
     prober: Prober,
+}
+
+/// The assignments, and what the leader's next changes refer to.
+#[derive(Debug, Default)]
+struct Received {
+    desired: watch::Sender<Option<Assignments>>,
     decoder: Decoder,
     peers: PeerFiles,
 }
@@ -208,7 +214,7 @@ impl SessionService {
             session_id: 0,
             cluster_id: None,
             keys: Keys { own: own_key, in_use: PasswordKey::None },
-            desired: watch::Sender::new(None),
+            received: Received::default(),
             leader: watch::Sender::new(None),
             name_refused_since: None,
             lease: Lease { limit: self_fence_after, renewed: Instant::now() },
@@ -216,8 +222,6 @@ impl SessionService {
             acted: AppliedRevision::default(),
             newest: Newest::default(),
             prober: Prober::new(),
-            decoder: Decoder::default(),
-            peers: PeerFiles::default(),
         }
     }
 
@@ -239,7 +243,7 @@ impl SessionService {
 
     /// The newest desired state; `None` until a leader has answered.
     pub fn desired(&self) -> watch::Receiver<Option<Assignments>> {
-        self.desired.subscribe()
+        self.received.desired.subscribe()
     }
 
     /// A second connection to the leader, which is opened when it is first used; `None` while there
@@ -364,7 +368,7 @@ impl SessionService {
 
         let (outbox, queue) = mpsc::channel(OUTBOX);
         // The worker tells the leader which assignments it has already.
-        let (held_revision, held_subtasks) = match &*self.desired.borrow() {
+        let (held_revision, held_subtasks) = match &*self.received.desired.borrow() {
             Some(assignments) => (assignments.revision, assignments.held()),
             None => (0, Vec::new()),
         };
@@ -470,7 +474,7 @@ impl SessionService {
             (Err(_), None) => PasswordKey::None,
         };
 
-        self.decoder.restart();
+        self.received.decoder.restart();
         self.name_refused_since = None;
         self.logged.clear();
         self.learn_masters(welcome.master_addrs);
@@ -546,7 +550,7 @@ impl SessionService {
     fn on_expired(&mut self, message: &str) {
         warn!(session = self.session_id, detail = %message, "session expired, ending its subtasks");
         self.session_id = 0;
-        self.desired.send_modify(|desired| {
+        self.received.desired.send_modify(|desired| {
             if let Some(desired) = desired {
                 desired.end_all();
                 desired.ending = BTreeSet::new();
@@ -582,7 +586,7 @@ impl SessionService {
             return;
         }
 
-        self.desired.send_if_modified(|desired| match desired {
+        self.received.desired.send_if_modified(|desired| match desired {
             Some(desired) if !desired.subtasks.is_empty() => {
                 warn!(
                     limit_ms = log_field::millis(limit),
@@ -714,7 +718,7 @@ impl SessionService {
     /// Handles a message after the welcome. Returns why the stream ends, if it does.
     fn on_message(&mut self, body: Body) -> Option<SessionStreamEnd> {
         let workload: Result<_, Malformed> = match body {
-            Body::Changes(changes) => self.decoder.decode(changes),
+            Body::Changes(changes) => self.received.decoder.decode(changes),
             Body::Assignments(assignments) => Workload::of_message(assignments).map(Some),
             Body::Ack(ack) => {
                 if self.on_ack(ack) {
@@ -754,13 +758,13 @@ impl SessionService {
         let Some(cluster_id) = self.cluster_id.clone() else { return };
         let mut subtasks = BTreeMap::new();
         let mut former = BTreeMap::new();
-        self.peers = self.peers.replaced_by(wire.peers);
+        self.received.peers = self.received.peers.replaced_by(wire.peers);
 
         for one in wire.subtasks {
             let known = assignment::parse_former(&one.assignment);
             match assignment::parse(one) {
                 Ok((id, mut assignment)) => {
-                    assignment.peer_source_yamls.clone_from(&self.peers);
+                    assignment.peer_source_yamls.clone_from(&self.received.peers);
                     assignment.issuer.raft_group.clone_from(&wire.raft_group);
                     former.extend(known.map(|known| (id.clone(), known)));
                     subtasks.insert(id, assignment);
@@ -783,7 +787,7 @@ impl SessionService {
             relays: assignment::parse_relays(wire.relays, &self.keys.in_use),
         };
 
-        self.desired.send_if_modified(|old| {
+        self.received.desired.send_if_modified(|old| {
             let newer =
                 old.as_ref().is_none_or(|old| old.revision <= next.revision && *old != next);
             if newer {

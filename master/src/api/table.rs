@@ -3,8 +3,6 @@
 //!
 //! All sources are checked before the first command is stored.
 
-pub(crate) mod refused_rows;
-
 use std::collections::BTreeSet;
 
 use dm_model::{SubtaskId, TableName, TaskName};

@@ -12,6 +12,7 @@ pub(crate) mod membership;
 mod new_target;
 pub(crate) mod origins;
 mod references;
+pub(crate) mod refused_rows;
 pub(crate) mod relapse;
 pub(super) mod shared_tables;
 mod start_position;

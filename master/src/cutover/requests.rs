@@ -173,6 +173,7 @@ pub(super) async fn dry_run(
     Ok(pb::CheckCutoverResponse {
         checklist: Some(status::checklist(
             &checklist,
+            &task,
             &acceptances::command(&task, &migration.options),
         )),
         tables: evaluation.tables,

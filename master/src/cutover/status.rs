@@ -14,12 +14,12 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use dm_cutover::write_block;
 use dm_cutover_machine::{
     Cause, Cutover, LateWrites, Stage, Step,
-    checklist::{Checklist, Finding, Item, Severity},
+    checklist::{Checklist, Finding, Item, Severity, Topic},
     options::{Runner, TrafficCommand},
     plan::Restriction,
 };
 use dm_cutover_rules::rollback_plan;
-use dm_model::{UnixMillis, human, shell_word};
+use dm_model::{TaskName, UnixMillis, human, shell_word};
 use dm_proto::{
     cutover::{self as shown, FindingSeverity, ItemState, StepState, UndoCause},
     pb::{self, CutoverOp},
@@ -98,7 +98,7 @@ pub(super) fn of(
         outstanding_commands: cutover.outstanding.iter().map(|it| it.as_str().to_owned()).collect(),
         master_runs_commands: cutover.options.traffic.runner == Runner::Master,
         checklist: (!cutover.checklist.items.is_empty())
-            .then(|| checklist(&cutover.checklist, &accept)),
+            .then(|| checklist(&cutover.checklist, &cutover.task, &accept)),
         checklist_outdated: cutover.commit_point.is_none()
             && Currency::of(state, &cutover.task, cutover.id) != Currency::Current,
         findings: findings(record, &standing, &accept),
@@ -198,13 +198,27 @@ pub(super) fn is_reversing(state: &State, record: &CutoverRecord) -> bool {
         && state.task(&record.opposite).is_some()
 }
 
-/// `accept`: the command that accepts the ids which are appended to it.
-pub(super) fn checklist(checklist: &Checklist, accept: &str) -> pb::CutoverChecklist {
+/// `task` is the one that replicates, which in a rollback is the reverse task. `accept`: the
+/// command that accepts the ids which are appended to it.
+pub(super) fn checklist(
+    checklist: &Checklist,
+    task: &TaskName,
+    accept: &str,
+) -> pb::CutoverChecklist {
+    let mut items: Vec<_> = checklist.items.iter().map(|it| item(it, checklist, accept)).collect();
+    let data = items.iter_mut().filter(|item| item.name == Topic::Data.name());
+    for found in data.flat_map(|item| &mut item.findings) {
+        for verb in ["show-error", "status", "repair"] {
+            let command = format!("validation {verb} {}", shell_word(task.as_str()));
+            found.fix = found.fix.replace(&format!("validation {verb} TASK"), &command);
+        }
+    }
+
     pb::CutoverChecklist {
         ready: checklist.is_ready(),
         may_start: checklist.may_start(),
         verdict: checklist.verdict(),
-        items: checklist.items.iter().map(|it| item(it, checklist, accept)).collect(),
+        items,
     }
 }
 

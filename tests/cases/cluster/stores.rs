@@ -436,7 +436,7 @@ async fn masters_start_with_a_torn_last_write() -> Result<()> {
     for name in cluster.master_names() {
         let files = fs::read_dir(folder.path().join(format!("{name}.data/raft/db")))?;
         let wals = files.flatten().map(|file| file.path());
-        let wal = wals.filter(|it| it.extension().is_some_and(|kind| kind == "log")).max();
+        let wal = wals.filter(|path| path.extension().is_some_and(|kind| kind == "log")).max();
         let wal = wal.context("find the write-ahead log")?;
 
         // The header of a record of 8,192 bytes, none of which has reached the disk.

@@ -55,7 +55,7 @@ use tokio::{sync::mpsc, time::sleep};
 
 use self::{
     catch_up::CatchUpPass,
-    check::{RunningCheck, missing_columns},
+    check::{Checks, missing_columns},
     commands::UserCommands,
     control::{ControlConnection, StoredStream},
     copy::RunningCopy,
@@ -98,11 +98,7 @@ pub(super) struct Streams {
     copy: Option<RunningCopy>,
     /// The state of new shards that wait to join their merged tables.
     joining: Joining,
-    /// The running *check*: a comparison with the source, after an ALTER for which the target
-    /// computed row values.
-    check: Option<RunningCheck>,
-    /// The tables whose target lacks a column since a skipped DDL.
-    missing_columns: missing_columns::Watch,
+    checks: Checks,
     /// The validator's requests to pause the main stream while it repairs rows.
     holds: mpsc::Receiver<dm_validator::HoldRequest>,
     /// The state loaded at startup, for the main stream's first run. Once it is used or outdated,
@@ -218,8 +214,7 @@ impl Streams {
             rounds: Rounds::new(&ownership, copier, unfinished.clone(), upgrade),
             copy: None,
             joining: Joining::default(),
-            check: None,
-            missing_columns: missing_columns::Watch::default(),
+            checks: Checks::default(),
             first: Some(StoredStream {
                 resume,
                 rows,
@@ -558,7 +553,7 @@ impl Streams {
     /// next owner adopts it.
     async fn close(mut self) {
         self.lock.abort().await;
-        self.check = None;
+        self.checks.running = None;
         if let Some(copy) = self.copy.take() {
             self.stop.kill.run_until_cancelled(copy.end()).await;
         }

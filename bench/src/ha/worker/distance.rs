@@ -86,7 +86,7 @@ async fn measure(
         replicate_row(source, target, id).await?;
         wait::until("a standby worker", RECOVERY_LIMIT, || async {
             let members = cluster.dmctl().members().await?;
-            Ok((members.workers().filter(|it| it.is_online()).count() == 2).then_some(()))
+            Ok((members.workers().filter(|worker| worker.is_online()).count() == 2).then_some(()))
         })
         .await?;
 

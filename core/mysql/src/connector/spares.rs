@@ -9,6 +9,7 @@
 //! passwords. If it fails, the spares are closed, and each step logs in and gets its own error.
 
 use std::{
+    any::Any,
     ops::{Deref, DerefMut},
     sync::Arc,
     time::Duration,
@@ -25,8 +26,10 @@ use super::{
 };
 use crate::{
     Result, ServerFacts, facts,
-    query::reader::{Answer, Link, Reader},
-    replica::Replica,
+    query::{
+        pipeline::Answer,
+        reader::{Link, Reader},
+    },
 };
 
 /// Nobody pings a spare connection, so it must be gone before a target ends it as idle.
@@ -57,9 +60,12 @@ struct Shelves {
     idle: Vec<(Setup, Session)>,
     ahead: Vec<(Setup, JoinHandle<Option<Session>>)>,
     /// With the silence that each tolerates.
-    replicas: Vec<(Duration, JoinHandle<Option<Replica>>)>,
+    replicas: Vec<(Duration, JoinHandle<Option<Stream>>)>,
     has_logged_in: bool,
 }
+
+/// A replica's connection, whose type belongs to a module that builds on this one.
+pub(crate) type Stream = Box<dyn Any + Send>;
 
 /// Connections with the same setup are interchangeable.
 type Setup = (Purpose, ForeignKeyChecks);
@@ -153,7 +159,7 @@ impl Pool {
         login.await.ok()?
     }
 
-    async fn take_replica(&self, silence: Duration) -> Option<Replica> {
+    async fn take_replica(&self, silence: Duration) -> Option<Stream> {
         let login = {
             let mut shelves = self.shelves.lock();
             remove(&mut shelves.as_mut().filter(|it| it.has_logged_in)?.replicas, &silence)?
@@ -215,22 +221,19 @@ impl Connector {
         }
     }
 
-    /// As [`Self::log_in_ahead`], for a later [`Self::replica`] with the same `silence`.
-    pub fn log_in_replica_ahead(&self, silence: Duration) {
+    /// Runs `login` for a later [`Self::spare_replica`] with the same `silence`.
+    pub(crate) fn shelve_replica(
+        &self,
+        silence: Duration,
+        login: BoxFuture<'static, Result<Stream>>,
+    ) {
         let Some(pool) = &self.inner.spares else { return };
-        let connector = self.for_purpose(Purpose::Replication);
-        let login = Box::pin(async move {
-            let mut replica = connector.connect_replica(silence).await?;
-            replica.identity().await.map_err(crate::Error::query("identify the source"))?;
-            Ok(replica)
-        });
-
         if let Some(shelves) = &mut *pool.shelves.lock() {
             shelves.replicas.push((silence, pool.after_first_login(login)));
         }
     }
 
-    pub(crate) async fn spare_replica(&self, silence: Duration) -> Option<Replica> {
+    pub(crate) async fn spare_replica(&self, silence: Duration) -> Option<Stream> {
         if self.inner.purpose != Purpose::Replication {
             return None;
         }

@@ -15,7 +15,7 @@ pub use futures::try_join;
 use futures::{channel::oneshot, future::BoxFuture};
 use parking_lot::Mutex;
 
-use super::reader::{Answer, Reader};
+use super::{pipeline::Answer, reader::Reader};
 
 /// Awaits several reads in as few round trips as `conn` allows, and returns the tuple of their
 /// results or the first error. `conn` is a variable of type `&mut impl Reader`; within the reads,

@@ -7,7 +7,6 @@
 
 use mysql_async::{Conn, DriverError, Error, Row, ServerError, prelude::Queryable};
 
-use super::reader::Answer;
 use crate::error_number;
 
 /// Far below the default `max_allowed_packet` of every supported server. A larger request travels
@@ -16,6 +15,9 @@ const PACKET_BYTES: usize = 256 << 10;
 
 /// The rows of all statements of a request, or the error that ended it.
 pub type Reply = Result<Vec<Row>, StatementError>;
+
+/// The rows of one statement, or its error.
+pub type Answer = mysql_async::Result<Vec<Row>>;
 
 /// A server's error that leaves the connection usable.
 #[derive(Debug)]

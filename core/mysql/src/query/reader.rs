@@ -5,12 +5,9 @@
 //! packet of several statements. [`Packets`] sends them together.
 
 use futures::future::BoxFuture;
-use mysql_async::{Conn, Row, prelude::Queryable};
+use mysql_async::{Conn, prelude::Queryable};
 
-use super::pipeline;
-
-/// The rows of one statement, or its error.
-pub type Answer = mysql_async::Result<Vec<Row>>;
+use super::pipeline::{self, Answer};
 
 /// Executes statements in one session.
 pub trait Reader: Send {

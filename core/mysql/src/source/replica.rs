@@ -24,8 +24,8 @@ use self::{
     skip::{FIRST_OFFSET, Skip},
 };
 use crate::{
-    Connector, Error, Product, Result, ServerIdentity,
-    connector::background::Login,
+    Connector, Error, Product, Purpose, Result, ServerIdentity,
+    connector::{background::Login, spares::Stream},
     wire::{END, NULL, OK, QUERY, handshake, packets::PacketStream},
 };
 
@@ -57,13 +57,25 @@ impl Connector {
     /// Connects as a replica does; the server may be silent for `silence` at most. Fails after the
     /// connect timeout.
     pub async fn replica(&self, silence: Duration) -> Result<Replica> {
-        match self.spare_replica(silence).await {
-            Some(spare) => Ok(spare),
+        let spare = self.spare_replica(silence).await;
+        match spare.and_then(|it| it.downcast::<Replica>().ok()) {
+            Some(spare) => Ok(*spare),
             None => self.connect_replica(silence).await,
         }
     }
 
-    pub(crate) async fn connect_replica(&self, silence: Duration) -> Result<Replica> {
+    /// As [`Self::log_in_ahead`], for a later [`Self::replica`] with the same `silence`.
+    pub fn log_in_replica_ahead(&self, silence: Duration) {
+        let connector = self.for_purpose(Purpose::Replication);
+        let login = Box::pin(async move {
+            let mut replica = connector.connect_replica(silence).await?;
+            replica.identity().await.map_err(Error::query("identify the source"))?;
+            Ok(Box::new(replica) as Stream)
+        });
+        self.shelve_replica(silence, login);
+    }
+
+    async fn connect_replica(&self, silence: Duration) -> Result<Replica> {
         let located = self.located().await?;
         let host = located.config().host.clone();
         let port = located.config().port;

@@ -84,7 +84,8 @@ fn only_a_rename_is_taken_back() {
     ] {
         let locks = locks_of_three(&[clause]);
         let reversal = locks.reversal(&locks.list()[0].target);
-        let statements = reversal.map(|it| it.statements.into_iter().map(|(_, sql)| sql).collect());
+        let statements =
+            reversal.map(|found| found.statements.into_iter().map(|(_, sql)| sql).collect());
         let expected = expected.map(|clauses| vec![format!("ALTER TABLE `s`.`a1` {clauses}")]);
         assert_eq!(statements, expected, "{clause}");
     }

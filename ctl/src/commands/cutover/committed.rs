@@ -53,7 +53,9 @@ impl Invocation<'_> {
             Interest::Migration => {
                 // The attempt's report already warns if the caller may not have files.
                 let mut files = self.link.with_files(status.id).await.unwrap_or_default();
-                files.scripts.retain(|script| own.scripts.iter().all(|it| it.name != script.name));
+                files
+                    .scripts
+                    .retain(|script| own.scripts.iter().all(|kept| kept.name != script.name));
                 let validation = files.validation.as_ref();
                 let paths =
                     scripts::write(self.script_dir, &status.task, &mut files.scripts, validation)?;

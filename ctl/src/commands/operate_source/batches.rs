@@ -75,7 +75,7 @@ mod tests {
     #[test]
     fn files_fill_each_request_in_their_order() {
         let counts = |sizes: &[usize]| {
-            let batches = split(sizes.iter().map(|it| "x".repeat(*it)).collect());
+            let batches = split(sizes.iter().map(|size| "x".repeat(*size)).collect());
             batches.iter().map(Vec::len).collect::<Vec<_>>()
         };
 

@@ -18,9 +18,8 @@ use dm_store::validation::Selection;
 use dm_validation::record::{DifferenceKind, Loss, StoredDifference};
 
 use super::{
-    differences::UNRESOLVED,
     listing::{Listing, describe},
-    records::Records,
+    records::{Records, UNRESOLVED},
 };
 use crate::{api::ApiError, context::Context, leader_state::LeaderState};
 
@@ -29,7 +28,7 @@ const UNCONFIRMED: Code = Code::new(
     Class::DmMaster,
     Scope::NotSet,
     Level::High,
-    "Write the values that the application needs to the primary. Then repeat the command with the \
+    "Once the primary has the values that the application needs, repeat the command with the \
      `--lose` that it prints.",
 );
 
@@ -91,7 +90,7 @@ pub(crate) fn require(loss: Option<&pb::RowLoss>, given: &[String]) -> Result<()
     };
 
     let fix = format!(
-        "Write the values that the application needs to the primary. To lose the others, run `{}`.",
+        "Once the primary has the values that the application needs, run `{}`.",
         loss.command
     );
     let report = Report::new(UNCONFIRMED, Retry::Never, message).with_workaround(fix);

@@ -17,10 +17,13 @@ use super::{
     consent::{self, Consent},
     finished_copies, leftovers,
     listing::{Listing, describe, dm_state_of, row_text},
-    records::{PAGE, Records},
+    records::{PAGE, Records, UNRESOLVED},
 };
 use crate::{
-    api::{ApiError, table::refused_rows, task::shared_tables::SharedTables},
+    api::{
+        ApiError,
+        task::{refused_rows, shared_tables::SharedTables},
+    },
     context::Context,
     error::Error,
     leader_state::LeaderState,
@@ -28,10 +31,6 @@ use crate::{
 
 /// The note of a difference that `resolve-error` has closed.
 pub(super) const DECLARED_RESOLVED: &str = "by an operator, without a comparison";
-
-/// The states in which the rows differed at their last comparison.
-pub(super) const UNRESOLVED: &[DifferenceState] =
-    &[DifferenceState::Open, DifferenceState::RepairRequested, DifferenceState::Ignored];
 
 pub(crate) async fn show(
     context: &Context,

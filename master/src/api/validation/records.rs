@@ -10,8 +10,8 @@ use dm_model::{Stage, TaskName, error::Scope};
 use dm_proto::{pb, state::State};
 use dm_store::validation::{Selection, ValidationStore, configured_mode};
 use dm_validation::record::{
-    Budget, CASCADE_NOTE, Leftovers, Mode, Settings, Status, StoredDifference, TableState,
-    TableStatus,
+    Budget, CASCADE_NOTE, DifferenceState, Leftovers, Mode, Settings, Status, StoredDifference,
+    TableState, TableStatus,
 };
 
 use crate::{
@@ -24,6 +24,10 @@ use crate::{
 
 /// Differences per query.
 pub(super) const PAGE: usize = 1_000;
+
+/// The states in which the rows differed at their last comparison.
+pub(super) const UNRESOLVED: &[DifferenceState] =
+    &[DifferenceState::Open, DifferenceState::RepairRequested, DifferenceState::Ignored];
 
 pub(super) struct Records {
     pub(super) config: SubtaskConfig,

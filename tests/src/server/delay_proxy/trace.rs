@@ -55,7 +55,7 @@ impl Trace {
     /// Connections that ever send one of the texts in `ignored` do not count.
     pub fn cost_of(&self, text: &str, ignored: &[&str]) -> Option<Cost> {
         let events = self.events.lock();
-        let marked = events.iter().filter(|(_, event)| ignored.iter().any(|it| event.has(it)));
+        let marked = events.iter().filter(|(_, event)| ignored.iter().any(|text| event.has(text)));
         let ignored: BTreeSet<usize> = marked.map(|(connection, _)| *connection).collect();
 
         let mut depth = 0;

@@ -42,6 +42,14 @@ use crate::departures;
 /// rows, and one level of a table that references itself.
 const MAX_REPAIRS: usize = 100;
 
+/// The comparisons with the source after an ALTER.
+#[derive(Default)]
+pub(super) struct Checks {
+    pub(super) running: Option<RunningCheck>,
+    /// The tables whose target lacks a column since a skipped DDL.
+    pub(super) missing_columns: missing_columns::Watch,
+}
+
 /// Dropping it discards the result.
 pub(super) struct RunningCheck {
     comparison: Comparison,
@@ -52,8 +60,9 @@ impl Streams {
     /// Collects the result of a finished comparison, and executes the coordinator's next step for
     /// checks.
     pub(super) async fn steer_checks(&mut self) -> Result<(), EarlyEnd> {
-        if let Some(ended) = self.check.as_mut().and_then(|check| check.task.try_join_next())
-            && let Some(RunningCheck { comparison, .. }) = self.check.take()
+        if let Some(ended) =
+            self.checks.running.as_mut().and_then(|check| check.task.try_join_next())
+            && let Some(RunningCheck { comparison, .. }) = self.checks.running.take()
         {
             let panicked = |_| {
                 Err(Report::new(
@@ -76,7 +85,7 @@ impl Streams {
             self.core.check_step(
                 |position| main.status.has_passed(position),
                 source,
-                self.check.as_ref().map(|it| &it.comparison),
+                self.checks.running.as_ref().map(|it| &it.comparison),
                 clock::wall(),
             )
         };
@@ -92,7 +101,7 @@ impl Streams {
                     Box::pin(check(Arc::clone(&self.ownership), comparison.clone(), targets))
                         .in_current_span(),
                 );
-                self.check = Some(RunningCheck { comparison, task });
+                self.checks.running = Some(RunningCheck { comparison, task });
             }
             Some(CheckStep::End(table, ddl)) => {
                 self.begin_control().await?;
@@ -141,7 +150,7 @@ impl Streams {
     ) -> Result<(), EarlyEnd> {
         self.control.write(&[table_check::remove(&self.ownership.target, table, ddl)]).await?;
         self.core.end_check(table, ddl);
-        self.check.take_if(|check| check.comparison.table == *table);
+        self.checks.running.take_if(|check| check.comparison.table == *table);
         self.send_checks();
         self.notify_validator();
 

@@ -150,7 +150,7 @@ impl Streams {
             )
         });
 
-        let missing_columns = self.missing_columns.reports(&self.core, &self.rounds);
+        let missing_columns = self.checks.missing_columns.reports(&self.core, &self.rounds);
         let lacks_change_buffering = self.ownership.takeover.facts.lacks_change_buffering;
         let is_row_by_row = self.ownership.config.sync.row_by_row;
         let round_error = self.rounds.first_copy_error();

@@ -251,5 +251,5 @@ pub(super) async fn store(conn: &mut Conn, target: &FenceTarget, fact: &Fact) ->
 }
 
 pub(super) async fn execute(conn: &mut impl Reader, sql: &str) -> Result<()> {
-    typed::execute(conn, &sql).await.map_err(Error::execute(sql))
+    typed::execute(conn, sql).await.map_err(Error::execute(sql))
 }

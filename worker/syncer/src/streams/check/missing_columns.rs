@@ -90,7 +90,7 @@ impl Watch {
 
 /// Keeps the polls running, and has the columns that they have found written and filled.
 pub(in crate::streams) async fn steer(streams: &mut Streams) -> Result<(), EarlyEnd> {
-    let watch = &mut streams.missing_columns;
+    let watch = &mut streams.checks.missing_columns;
     watch.follow(&streams.core);
     if watch.poller.is_empty() && !watch.tables.is_empty() {
         let reader = TableDefReader::new(streams.ownership.target.connector().clone());
@@ -107,8 +107,8 @@ pub(in crate::streams) async fn steer(streams: &mut Streams) -> Result<(), Early
     streams.close_stream(StreamId::MAIN).await?;
 
     // The stream's last commits may have altered or suspended a table.
-    streams.missing_columns.follow(&streams.core);
-    for (missing, there) in streams.missing_columns.arrived(&streams.core, &streams.rounds) {
+    streams.checks.missing_columns.follow(&streams.core);
+    for (missing, there) in streams.checks.missing_columns.arrived(&streams.core, &streams.rounds) {
         let Some(entry) = missing.unmarked(&streams.core, &there) else { continue };
         let statements =
             table_defs::put(&streams.ownership.target, std::slice::from_ref(&entry), &[]);
@@ -117,7 +117,7 @@ pub(in crate::streams) async fn steer(streams: &mut Streams) -> Result<(), Early
 
         // A comparison that has begun earlier does not cover the column.
         streams.core.end_check(&entry.table, entry.from_sequence_number);
-        streams.check.take_if(|check| check.comparison.table == entry.table);
+        streams.checks.running.take_if(|check| check.comparison.table == entry.table);
         streams.core.committed(Metadata { table_defs: vec![entry], suspended: Vec::new() });
     }
 
