@@ -390,7 +390,8 @@ async fn log_in(
     let opts = OptsBuilder::from_opts(opts.clone()).pass(Some(&config.password.0));
     let account = (account(&config), config.prefers_tls());
     let checks_names = config.tls.as_ref().is_some_and(|tls| !tls.cert_allowed_cn.is_empty());
-    let needs_proxy = checks_names || transport == Transport::Closable;
+    // A heartbeat's login is the first, and would have to be repeated if it found a TiDB.
+    let needs_proxy = checks_names || transport == Transport::Closable || inner.is_for_pings;
 
     let learned = library_accounts().get(&account).copied();
     if !needs_proxy && let Some(opts) = learned.and_then(|learned| learned.opts(&config, &opts)) {
