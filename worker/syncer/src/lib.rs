@@ -40,7 +40,7 @@ pub use self::departures::sweep_status::show_sweeps;
 use self::{
     start::{errant, unlogged},
     streams::Streams,
-    trailing_copy::TrailingCopy,
+    trailing_copy::{FirstWrite, TrailingCopy},
 };
 
 /// Replicates until a stop is requested, or until an error needs an operator or a new takeover. It
@@ -60,7 +60,9 @@ pub async fn run(
     // Find the start location and open the streams. The full copy may still have rounds to run, and
     // then the status keeps showing its unit.
     let streams = async {
-        let begin = start::find(&ownership).await?;
+        let (begin, first_write) =
+            tokio::join!(start::find(&ownership), Box::pin(FirstWrite::of(&ownership)));
+        let begin = begin?;
         if is_copying {
             ownership.context.cell.announce(|view| status::begin(view, &begin.resume));
         }
@@ -70,10 +72,11 @@ pub async fn run(
             row_by_row = ownership.config.sync.row_by_row,
             "sync begins"
         );
-        Streams::new(Arc::clone(&ownership), begin, copier, stop).await
+        let streams = Streams::new(Arc::clone(&ownership), begin, copier, stop).await?;
+        Ok::<_, EarlyEnd>((streams, first_write))
     };
 
-    let mut streams = tokio::select! {
+    let (mut streams, first_write) = tokio::select! {
         biased;
         () = stop.requested() => return Ok(UnitEnd::Drained),
         streams = Box::pin(streams) => streams?,
@@ -92,7 +95,8 @@ pub async fn run(
         }
 
         on_copied(&ownership);
-        let begun = stop.drain.run_until_cancelled(TrailingCopy::begin(&ownership)).await;
+        let begun =
+            stop.drain.run_until_cancelled(TrailingCopy::begin(&ownership, first_write)).await;
         let Some(begun) = begun else { return Ok(UnitEnd::Drained) };
 
         tokio::select! {

@@ -1,7 +1,7 @@
 //! Maintains the *trailing copy*: the subtask's progress, written to the checkpoint table of the
 //! original DM (the Go implementation), so that the original DM could resume the task. It is
-//! unrelated to the full copy. It is written at the start, every `checkpoint-flush-interval`, and
-//! at the end.
+//! unrelated to the full copy. It is written every `checkpoint-flush-interval`, at the end, and at
+//! the start unless that follows a crash.
 //!
 //! That checkpoint has a location before which every change is in the target. After a clean stop it
 //! also has an *exit point*, a location after which no change is in the target.
@@ -41,14 +41,43 @@ pub(super) struct TrailingCopy {
     starts: StartQueue,
 }
 
+/// When a start writes the trailing copy for the first time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum FirstWrite {
+    BeforeFirstRow,
+    /// The previous owner has not ended its copy, so the next rows leave it true.
+    AfterInterval,
+}
+
+impl FirstWrite {
+    /// Reads the stored checkpoint, if replication continues where the previous owner has stopped.
+    pub(super) async fn of(ownership: &Ownership) -> Self {
+        let Ownership { takeover, context, copy, target, .. } = ownership;
+        let is_continued = !takeover.taken.resume.location.is_empty()
+            && context.assignment.start_time.is_none()
+            && copy.as_ref().is_none_or(|copy| !copy.is_fresh && !copy.is_running);
+
+        // The write reports an error itself.
+        if is_continued && matches!(trailing_copy::is_open_ended(target).await, Ok(true)) {
+            Self::AfterInterval
+        } else {
+            Self::BeforeFirstRow
+        }
+    }
+}
+
 impl TrailingCopy {
     /// Writes the trailing copy for the first time. That must succeed before the first row is
     /// written if the checkpoint has an exit point, which the row would make untrue, or if the
     /// original DM was its last writer.
-    pub(super) async fn begin(ownership: &Ownership) -> Result<Self, EarlyEnd> {
+    pub(super) async fn begin(ownership: &Ownership, first: FirstWrite) -> Result<Self, EarlyEnd> {
         let interval = ownership.config.sync.checkpoint_flush_interval;
         let starts = ownership.context.start_slot.queue().clone();
         let copy = Self { target: Arc::clone(&ownership.target), interval, starts };
+        if first == FirstWrite::AfterInterval {
+            return Ok(copy);
+        }
+
         match copy.write(ApplierActivity::Running).await {
             Ok(TrailingCopyOutcome::Written | TrailingCopyOutcome::Skipped) => Ok(copy),
             Ok(TrailingCopyOutcome::DmRuns) => Err(dm_runs().into()),

@@ -125,6 +125,26 @@ async fn dm_runs_at_the_same_time() -> Result<()> {
     dmctl.ok(&["stop-task", "twice"]).await.map(drop)
 }
 
+/// With such an interval, only the start itself can remove the exit point.
+#[tokio::test(flavor = "multi_thread")]
+async fn no_row_follows_an_exit_point() -> Result<()> {
+    let fixture = &super::start(dm_tests::ServerKind::MySql).await?;
+    let task = start(fixture, "ended").await?;
+    let dmctl = fixture.dmctl();
+    let n_exit_points = "SELECT COUNT(*) FROM dm_meta.ended_syncer_checkpoint \
+                         WHERE is_global AND exit_safe_binlog_name <> ''";
+    dmctl.ok(&["stop-task", "ended"]).await?;
+    ensure!(fixture.target.number(n_exit_points).await? == 1);
+
+    let slow = std::fs::read_to_string(&task)?.replace("interval: 1", "interval: 3600");
+    dmctl.ok(&["start-task", &fixture.file("slow.yaml", &slow)?]).await?;
+    fixture.add_rows("ended", 10, 1).await?;
+    fixture.same_rows("ended").await?;
+    ensure!(fixture.target.number(n_exit_points).await? == 0);
+
+    dmctl.ok(&["stop-task", "ended"]).await.map(drop)
+}
+
 /// DM changes its checkpoint after the start has read it, and before the worker does.
 #[tokio::test(flavor = "multi_thread")]
 async fn dm_goes_on_before_the_worker_does() -> Result<()> {

@@ -91,6 +91,33 @@ pub async fn write(
     Ok(outcome)
 }
 
+/// Whether the checkpoint stays true if more rows are written: an earlier owner has written it
+/// last, and it has no exit point. Call it after the takeover. The lock waits for a write that such
+/// an owner has begun, and its later writes find our epoch.
+///
+/// # Errors
+/// The connection fails, or the table does not exist.
+pub async fn is_open_ended(target: &FenceTarget) -> Result<bool> {
+    let mut borrowed = target.connector().borrow().await?;
+    let conn = &mut borrowed;
+    let read = batch!(conn =>
+        execute(conn, "BEGIN"),
+        global_point(conn, target, Lock::ForUpdate),
+        task_fact::handover(conn, target),
+        execute(conn, "ROLLBACK"),
+    );
+    if read.is_err() {
+        execute(conn, "ROLLBACK").await?;
+    }
+    borrowed.give_back().await;
+
+    let ((), global, handover, ()) = read?;
+    let is_open =
+        |global: GlobalPoint| global.exit.is_none() && matches!(global.writer, LastWriter::Ours(_));
+
+    Ok(handover.is_none() && global.is_some_and(is_open))
+}
+
 async fn ensure_table(conn: &mut Conn, target: &FenceTarget) -> Result<()> {
     const OPTIONS: &str = "ENGINE=InnoDB DEFAULT CHARSET=utf8mb4 COLLATE=utf8mb4_bin";
 
