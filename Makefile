@@ -109,13 +109,6 @@ rustdoc:
 	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps
 	cargo test --locked --workspace --doc
 
-MSRV = $(shell sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
-.PHONY: msrv
-## Test: Check that the minimum Rust version compiles the code and the tests (needs rustup)
-msrv: setup
-	rustup toolchain install $(MSRV) --profile minimal --no-self-update
-	rustup run $(MSRV) cargo check --locked --workspace --all-targets
-
 # The manual as a web site, in target/book.
 .PHONY: docs reference
 ## Start: Build the manual as a web site, in target/book

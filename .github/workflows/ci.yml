@@ -20,8 +20,8 @@ jobs:
     timeout-minutes: 150
     container:
       # The tests use Debian's MariaDB. Some create namespaces and mount file systems.
-      # The version is pinned, because each new clippy has new warnings. The nightly workflow uses the latest Rust.
-      image: rust:1.95.0-bookworm
+      # The version is `rust-version` of Cargo.toml, because each new clippy has new warnings. The nightly workflow uses the latest Rust.
+      image: rust:1.100.1-bookworm
       options: --init --privileged --shm-size 4g
     steps:
       - uses: actions/checkout@v5
@@ -53,7 +53,7 @@ jobs:
     timeout-minutes: 90
     container:
       # Pinned like clippy, because warnings are errors.
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
     steps:
       - uses: actions/checkout@v5
         with:
@@ -63,22 +63,6 @@ jobs:
         with:
           init-shell: none
       - run: make rustdoc
-
-  # The minimum supported Rust version, which is `rust-version` in Cargo.toml.
-  msrv:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 60
-    container:
-      image: rust:1-bookworm
-    steps:
-      - uses: actions/checkout@v5
-        with:
-          persist-credentials: false
-      - run: git config --global --add safe.directory "$PWD"
-      - uses: mamba-org/setup-micromamba@v2
-        with:
-          init-shell: none
-      - run: make msrv
 
   nightly:
     if: github.ref_type == 'tag'
@@ -90,7 +74,7 @@ jobs:
     timeout-minutes: 240
     container:
       # dist-test creates namespaces.
-      image: rust:1-bookworm
+      image: rust:1.100.1-bookworm
       options: --init --privileged
     steps:
       - uses: actions/checkout@v5
@@ -112,7 +96,7 @@ jobs:
 
   # The only job with write access. It compiles nothing, so no dependency's build script runs here.
   publish:
-    needs: [test, rustdoc, msrv, nightly, dist]
+    needs: [test, rustdoc, nightly, dist]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     permissions:

@@ -8,7 +8,7 @@
 //! MariaDB does not enable by default. This module lists the transactions that stay open instead,
 //! so the list may include one that is not involved.
 
-use std::{collections::BTreeSet, convert::Infallible, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 use dm_config::db::DbConfig;
 use dm_model::human::short_list;
@@ -48,7 +48,7 @@ struct TransactionPoller<'a> {
 
 /// Adds the open transactions to each wait that [is held up](Migration::say_held_up). It must run
 /// beside the steps, and connects only during such a wait.
-pub async fn name_blockers(migration: &Migration) -> Infallible {
+pub async fn name_blockers(migration: &Migration) -> ! {
     let wait = &migration.wait;
     loop {
         sleep(POLL_INTERVAL).await;

@@ -13,7 +13,7 @@ use std::{
 
 use anyhow::{Context, Result};
 use mysql_async::{Conn, Opts, prelude::Queryable};
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use tokio::{
     sync::{mpsc, watch},
     task::JoinHandle,

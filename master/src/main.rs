@@ -1,6 +1,8 @@
 //! The dm-master program: reads the command line, starts logging, and runs one master until a
 //! signal ends it, or one repair command.
 
+#![allow(clippy::result_large_err, reason = "an error comes once in a run")]
+
 use std::process::ExitCode;
 
 use dm_config::{logging::LogOptions, master::ResolvedMaster};
@@ -87,7 +89,6 @@ async fn carry_out(asked: MasterInvocation) -> Result<(), Error> {
 }
 
 /// Reads the configuration and starts logging as it says.
-#[allow(clippy::result_large_err, reason = "an error comes once in a run")]
 fn configure(command: RunCommand) -> Result<ResolvedMaster, Error> {
     let file = match &command.config_file {
         Some(path) => Some(

@@ -186,7 +186,7 @@ fn common(bytes: &[u8], base: &[u8]) -> Option<(Range<usize>, usize)> {
 }
 
 fn common_prefix(left: &[u8], right: &[u8]) -> usize {
-    let blocks = left.chunks_exact(BLOCK_BYTES).zip(right.chunks_exact(BLOCK_BYTES));
+    let blocks = left.as_chunks::<BLOCK_BYTES>().0.iter().zip(right.as_chunks::<BLOCK_BYTES>().0);
     let n_bytes = blocks.take_while(|(a, b)| a == b).count() * BLOCK_BYTES;
     let rest = left[n_bytes..].iter().zip(&right[n_bytes..]);
     n_bytes + rest.take_while(|(a, b)| a == b).count()

@@ -420,13 +420,14 @@ fn client_tls(flags: &Flags) -> Result<(ClientTls, Certificates)> {
         .context("read --listen-ssl-cert")?;
     let certificates = Certificates::of_listener(&chain);
 
-    let config = rustls::ServerConfig::builder_with_provider(Arc::new(
-        rustls::crypto::ring::default_provider(),
-    ))
-    .with_safe_default_protocol_versions()?
-    .with_no_client_auth()
-    .with_single_cert(chain, PrivateKeyDer::from_pem_file(key).context("read --listen-ssl-key")?)
-    .context("use --listen-ssl-cert with --listen-ssl-key")?;
+    let config = rustls::ServerConfig::builder_with_provider(dm_runtime::tls::crypto_provider())
+        .with_safe_default_protocol_versions()?
+        .with_no_client_auth()
+        .with_single_cert(
+            chain,
+            PrivateKeyDer::from_pem_file(key).context("read --listen-ssl-key")?,
+        )
+        .context("use --listen-ssl-cert with --listen-ssl-key")?;
 
     Ok((ClientTls::Certificate(Arc::new(config)), certificates))
 }

@@ -6,7 +6,7 @@
 //! proxy until it *leaves*. The *stored side* is a file by which a restarted proxy serves without a
 //! master.
 
-use std::{collections::BTreeSet, convert::Infallible, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::{Context, Result, bail, ensure};
 use dm_access::owner::Purpose;
@@ -212,7 +212,7 @@ impl Leader {
         servers: &Servers,
         orders: &mpsc::Sender<Input>,
         view: &watch::Sender<View>,
-    ) -> Infallible {
+    ) -> ! {
         loop {
             if let Some(stream) = &mut self.stream {
                 view.send_modify(|it| it.is_attached = true);
@@ -369,7 +369,7 @@ impl Stream {
         orders: &mpsc::Sender<Input>,
         mut view: watch::Receiver<View>,
         certificates: &CertificateSource,
-    ) -> Result<Infallible> {
+    ) -> Result<!> {
         let mut heard_at = Instant::now();
         view.mark_changed();
 

@@ -19,7 +19,7 @@ use dm_tests::{
     wait,
 };
 use mysql_async::prelude::Queryable;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 const N_ROWS: u32 = 3000;
 const SHORT: &str = "max-view-age: 300ms";

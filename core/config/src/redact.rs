@@ -153,8 +153,7 @@ fn parse(text: &str) -> Option<Vec<Secret>> {
 
 /// As `parse`, with `ssl-key-bytes` read as the type `K`, which `bytes` converts.
 fn parse_as<K: DeserializeOwned>(text: &str, bytes: impl Fn(K) -> Secret) -> Option<Vec<Secret>> {
-    let options = serde_saphyr::options! { with_snippet: false };
-    let sections: DbSections<K> = serde_saphyr::from_str_with_options(text, options).ok()?;
+    let sections: DbSections<K> = crate::yaml::parse(text).ok()?;
     let mut secrets = Vec::new();
     for db in [sections.from, sections.target_database].into_iter().flatten() {
         secrets.extend(db.password.map(|word| vec![word]));

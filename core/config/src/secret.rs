@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use aes::cipher::{AsyncStreamCipher, KeyIvInit};
+use aes::cipher::KeyIvInit;
 use base64::{Engine, engine::general_purpose::STANDARD as BASE64};
 
 use crate::Error;

@@ -132,19 +132,18 @@ fn encode(span_ms: u64, samples: impl Iterator<Item = (SeriesId, Sample)>) -> Ve
 
 /// Trailing bytes are ignored.
 fn decode(part: &[u8]) -> impl Iterator<Item = (SeriesId, Sample)> {
-    part.get(size_of::<u64>()..).unwrap_or_default().chunks_exact(SAMPLE_BYTES).filter_map(
-        |bytes| {
-            let (id, values) = bytes.split_first_chunk()?;
-            let [lag, rows, bytes] = *values.as_chunks::<4>().0 else { return None };
-            let sample = Sample {
-                lag_seconds: Some(u32::from_le_bytes(lag)).filter(|lag| *lag != UNKNOWN_LAG),
-                rows_per_second: u32::from_le_bytes(rows),
-                bytes_per_second: u32::from_le_bytes(bytes),
-            };
+    let (samples, _) = part.get(size_of::<u64>()..).unwrap_or_default().as_chunks::<SAMPLE_BYTES>();
+    samples.iter().filter_map(|bytes| {
+        let (id, values) = bytes.split_first_chunk()?;
+        let [lag, rows, bytes] = *values.as_chunks::<4>().0 else { return None };
+        let sample = Sample {
+            lag_seconds: Some(u32::from_le_bytes(lag)).filter(|lag| *lag != UNKNOWN_LAG),
+            rows_per_second: u32::from_le_bytes(rows),
+            bytes_per_second: u32::from_le_bytes(bytes),
+        };
 
-            Some((SeriesId(u64::from_le_bytes(*id)), sample))
-        },
-    )
+        Some((SeriesId(u64::from_le_bytes(*id)), sample))
+    })
 }
 
 impl Frame<'_> {

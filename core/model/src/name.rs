@@ -76,23 +76,31 @@ macro_rules! name_type {
 
 name_type!(
     /// An upstream MySQL or MariaDB instance (`source-id`, at most 32 bytes as in DM).
-    SourceId, "source-id", 32
+    SourceId,
+    "source-id",
+    32
 );
 
 name_type!(
     /// A migration task. It becomes part of meta table names, so 128 bytes as the column that holds
     /// it.
-    TaskName, "task name", 128
+    TaskName,
+    "task name",
+    128
 );
 
 name_type!(
     /// A dm-worker process.
-    WorkerName, "worker name", 255
+    WorkerName,
+    "worker name",
+    255
 );
 
 name_type!(
     /// A dm-master process.
-    MasterName, "master name", 255
+    MasterName,
+    "master name",
+    255
 );
 
 fn check(kind: &'static str, text: &str, max_bytes: usize) -> Result<(), NameError> {

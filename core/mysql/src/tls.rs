@@ -8,9 +8,10 @@
 //! turns all of this off, as does the default, `PREFERRED`. For MySQL's certificates, see the MySQL
 //! manual, "Configuring MySQL to Use Encrypted Connections".
 
-use std::sync::{Arc, Once};
+use std::sync::Arc;
 
 use dm_config::db::TlsConfig;
+use dm_runtime::tls::crypto_provider;
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
     client::{
@@ -31,20 +32,11 @@ pub enum DatabaseTlsError {
     Authority(#[source] rustls::client::VerifierBuilderError),
 }
 
-/// rustls needs one provider per process; another crate may have installed the same one already.
-pub(crate) fn install_provider() {
-    static ONCE: Once = Once::new();
-    ONCE.call_once(|| {
-        let _already_set = rustls::crypto::ring::default_provider().install_default();
-    });
-}
-
 /// The configuration of rustls that follows this module's rules.
 ///
 /// # Errors
 /// A certificate or the key cannot be used.
 pub fn client_config(tls: &TlsConfig) -> Result<Arc<ClientConfig>, DatabaseTlsError> {
-    install_provider();
     let mut roots = RootCertStore::empty();
     match &tls.ca_pem {
         Some(pem) => {
@@ -57,12 +49,16 @@ pub fn client_config(tls: &TlsConfig) -> Result<Arc<ClientConfig>, DatabaseTlsEr
 
     let names = tls.cert_allowed_cn.clone();
     let host = tls.verify_identity || tls.ca_pem.is_none() && names.is_empty();
-    let authority = WebPkiServerVerifier::builder(Arc::new(roots))
+    let authority = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), crypto_provider())
         .build()
         .map_err(DatabaseTlsError::Authority)?;
     let verifier = Arc::new(Verifier { authority, names, host, accepts_any: tls.skip_verify });
 
-    let builder = ClientConfig::builder().dangerous().with_custom_certificate_verifier(verifier);
+    let builder = ClientConfig::builder_with_provider(crypto_provider())
+        .with_safe_default_protocol_versions()
+        .map_err(DatabaseTlsError::Certificates)?
+        .dangerous()
+        .with_custom_certificate_verifier(verifier);
     let config = match (&tls.cert_pem, &tls.key_pem) {
         (Some(certificate), Some(key)) => {
             let key = PrivateKeyDer::from_pem_slice(&key.0)

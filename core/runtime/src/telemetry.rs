@@ -127,7 +127,7 @@ enum Period {
 impl Period {
     /// The current day or hour, which becomes the suffix of a rotated file.
     fn stamp(self) -> String {
-        let now = jiff::Zoned::now();
+        let now = jiff::ZonedDateTime::now();
         match self {
             Self::Day => now.strftime("%Y-%m-%d").to_string(),
             Self::Hour => now.strftime("%Y-%m-%dT%H").to_string(),

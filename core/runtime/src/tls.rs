@@ -13,6 +13,7 @@ mod expiry;
 mod failures;
 mod files;
 mod pinned;
+mod provider;
 mod server_name;
 
 use std::{
@@ -34,6 +35,7 @@ use failures::Failures;
 use files::{FileVersions, Loaded};
 pub use files::{PemFiles, TlsError};
 pub use pinned::Fingerprint;
+pub use provider::crypto_provider;
 
 /// The files are checked at most once in this time.
 const RELOAD_PERIOD: Duration = Duration::from_secs(1);

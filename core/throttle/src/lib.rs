@@ -20,7 +20,7 @@ mod headroom;
 mod limiter;
 mod monitor;
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use dm_config::{db::DbConfig, task::throttle};
 use dm_insight::throttle::{Gauge, Work};
@@ -58,7 +58,7 @@ impl Throttle {
         source: Option<&DbConfig>,
         target: &DbConfig,
         publish: impl Fn(Vec<Gauge>),
-    ) -> Infallible {
+    ) -> ! {
         let limiters = [
             (Work::Copy, &self.copy, settings.copy),
             (Work::Replication, &self.replication, settings.replication),

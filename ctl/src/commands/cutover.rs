@@ -22,7 +22,6 @@ mod scripts;
 mod traffic;
 
 use std::{
-    convert::Infallible,
     io::{self, IsTerminal},
     path::Path,
     time::Duration,
@@ -106,7 +105,7 @@ fn with_refusal(globals: &Globals, outcome: Result<CommandOutput>) -> Result<Com
 
 /// Prints the long waits of a dry run whose request is under way. `shown` is the last wait that was
 /// printed.
-async fn name_waits(mut link: Link<'_>, shown: &mut String) -> Infallible {
+async fn name_waits(mut link: Link<'_>, shown: &mut String) -> ! {
     let mut previous = String::new();
     loop {
         sleep(WAIT_POLL_INTERVAL).await;

@@ -1,7 +1,5 @@
 //! What a cutover asks of the validators, through their settings in the target.
 
-use std::convert::Infallible;
-
 use dm_model::error::Chain;
 use dm_store::validation::{Setting, ValidationStore};
 use dm_validation::record::Urgency;
@@ -11,7 +9,7 @@ use crate::{Migration, Result};
 
 /// Keeps the validators in mode `full` without their load limit (`budget`), until some seconds
 /// after the future is dropped.
-pub async fn keep_urgent(migration: &Migration, urgency: Urgency) -> Infallible {
+pub async fn keep_urgent(migration: &Migration, urgency: Urgency) -> ! {
     loop {
         for source in &migration.sources {
             let renewal = async {

@@ -7,7 +7,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    convert::Infallible,
     time::Duration,
 };
 
@@ -155,7 +154,7 @@ impl BlockAttempt<'_> {
         &self,
         grace_end: Instant,
         killed: &mut Killed,
-    ) -> Result<Infallible> {
+    ) -> Result<!> {
         sleep(POLL).await;
         let mut server = self.source.connect().await?;
         sleep_until(grace_end).await;

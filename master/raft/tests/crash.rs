@@ -23,7 +23,7 @@ use openraft::{
     type_config::TypeConfigExt,
     vote::RaftLeaderId as _,
 };
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 /// Tells the child process where to write. Without it the child's test does nothing.
 const STORE: &str = "DM_RAFT_CRASH_STORE";

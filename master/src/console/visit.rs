@@ -3,7 +3,7 @@
 //! A `Frame` is what every page needs besides its own content: the user, the banners, and which
 //! buttons the caller's role allows.
 
-use std::{convert::Infallible, sync::Arc};
+use std::sync::Arc;
 
 use axum::{
     extract::FromRequestParts,
@@ -35,12 +35,9 @@ pub(super) struct ConsoleRequest {
 }
 
 impl FromRequestParts<Arc<Console>> for ConsoleRequest {
-    type Rejection = Infallible;
+    type Rejection = !;
 
-    async fn from_request_parts(
-        head: &mut Parts,
-        console: &Arc<Console>,
-    ) -> Result<Self, Infallible> {
+    async fn from_request_parts(head: &mut Parts, console: &Arc<Console>) -> Result<Self, !> {
         let url =
             head.uri.path_and_query().and_then(|it| Url::parse(it.as_str())).unwrap_or_default();
         Ok(Self { console: Arc::clone(console), caller: Caller::of(&head.extensions), url })

@@ -9,7 +9,7 @@
 
 mod leader_transfer;
 
-use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use dm_cutover::{Result, proof};
 use dm_cutover_machine::{
@@ -329,7 +329,7 @@ async fn conclude(run: &Run<'_>, step: Step, outcome: Result<Event>) -> Result<(
 }
 
 /// Runs the commands of this master's configuration when they are due.
-async fn run_commands(run: &Run<'_>) -> Infallible {
+async fn run_commands(run: &Run<'_>) -> ! {
     let due = |cutover: &Cutover| {
         cutover.next_command(Runner::Master, run.leading.token.term, clock::wall())
     };
@@ -391,7 +391,7 @@ async fn run_commands(run: &Run<'_>) -> Infallible {
 
 /// Lets validation run without its load limit until the commit point or the undo. A rollback by
 /// comparison does not use validation.
-async fn keep_urgent(run: &Run<'_>) -> Infallible {
+async fn keep_urgent(run: &Run<'_>) -> ! {
     let is_over =
         |cutover: &Cutover| cutover.compares() || !cutover.step.is_some_and(Step::precedes_commit);
 

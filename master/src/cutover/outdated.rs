@@ -4,7 +4,7 @@
 //! The leader checks before it continues or begins a cutover, and before it directs a proxy. A
 //! server that does not answer contradicts nothing, because a rollback must work without it.
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use dm_config::SubtaskConfig;
 use dm_cutover::primary;
@@ -71,7 +71,7 @@ pub(super) async fn check(
 }
 
 /// Examines the cutovers in force once, because their status names a primary.
-pub(super) async fn check_all(context: &Context, leading: &LeaderState) -> Infallible {
+pub(super) async fn check_all(context: &Context, leading: &LeaderState) -> ! {
     let state = leading.cluster.local();
     for record in state.cutovers() {
         let task = &record.cutover.task;

@@ -6,7 +6,7 @@
 
 pub(super) mod tidb_servers;
 
-use std::{convert::Infallible, slice, time::Duration};
+use std::{slice, time::Duration};
 
 use dm_cutover::{Migration, Result, reverse};
 use dm_cutover_machine::Cutover;
@@ -52,7 +52,7 @@ pub(super) async fn check_reverse(
 }
 
 /// Probes the target of every cutover that can be rolled back.
-pub(super) async fn watch_targets(context: &Context, leading: &LeaderState) -> Infallible {
+pub(super) async fn watch_targets(context: &Context, leading: &LeaderState) -> ! {
     let prober = Prober::new(context);
 
     loop {

@@ -1,6 +1,8 @@
 //! Bounds the memory and the connections that HTTP clients can hold. A handler gets a body that has
 //! arrived completely.
 
+#![allow(clippy::result_large_err, reason = "a refusal ends its request")]
+
 use std::{sync::Arc, time::Duration};
 
 use axum::{

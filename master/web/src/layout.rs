@@ -10,7 +10,7 @@ use std::{
     sync::LazyLock,
 };
 
-use maud::{DOCTYPE, Markup, Render, html};
+use maud::{DOCTYPE, Html, ToHtml, html};
 
 use crate::{
     ASSETS,
@@ -50,7 +50,7 @@ pub enum Kind {
 
 /// A whole HTML document. The children of `body` are stacked with even gaps; it should begin with a
 /// [`heading`].
-pub fn document(frame: &Frame, kind: Kind, title: &str, body: Markup) -> String {
+pub fn document(frame: &Frame, kind: Kind, title: &str, body: Html) -> String {
     let asset = |name: &str| format!("/dashboard/assets/{name}?v={:x}", *ASSET_VERSION);
     let is_live = kind == Kind::Live && frame.param("live") != "off";
     let page = html! {
@@ -101,7 +101,7 @@ pub fn document(frame: &Frame, kind: Kind, title: &str, body: Markup) -> String 
 }
 
 /// The title of a page, a line below it, and its buttons.
-pub fn heading(title: impl Render, subtitle: impl Render, buttons: impl Render) -> Markup {
+pub fn heading(title: impl ToHtml, subtitle: impl ToHtml, buttons: impl ToHtml) -> Html {
     html! {
         div.heading id="heading" {
             div { h1 { (title) } p { (subtitle) } }
@@ -110,7 +110,7 @@ pub fn heading(title: impl Render, subtitle: impl Render, buttons: impl Render) 
     }
 }
 
-fn navigation(frame: &Frame, kind: Kind) -> Markup {
+fn navigation(frame: &Frame, kind: Kind) -> Html {
     let here = frame.url.with("done", "");
     html! {
         nav aria-label="Main" {
@@ -148,7 +148,7 @@ fn navigation(frame: &Frame, kind: Kind) -> Markup {
     }
 }
 
-fn banners(frame: &Frame) -> Markup {
+fn banners(frame: &Frame) -> Html {
     html! {
         div.stack id="banners" {
             @if let Some(since_ms) = frame.leaderless_since_ms {

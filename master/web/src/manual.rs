@@ -1,7 +1,7 @@
 //! The manual inside the console. Its pages keep their paths below `docs/`, so their relative links
 //! work.
 
-use maud::{PreEscaped, html};
+use maud::{Html, html};
 use pulldown_cmark::{Alignment, Event, Options, Parser, Tag, TagEnd};
 
 use crate::{
@@ -46,7 +46,7 @@ pub fn render(frame: &Frame, markdown: &str) -> String {
         frame,
         Kind::Form,
         "Manual",
-        html! { article.manual.stack { (PreEscaped(body)) } },
+        html! { article.manual.stack { (Html::from_already_escaped(body)) } },
     )
 }
 

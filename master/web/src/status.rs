@@ -21,7 +21,7 @@ use crate::ui::{self, Tone};
 pub(crate) trait Appearance: Sized {
     fn appearance(self) -> (Tone, &'static str);
 
-    fn badge(self) -> maud::Markup {
+    fn badge(self) -> maud::Html {
         let (tone, text) = self.appearance();
         ui::badge(tone, text)
     }
@@ -192,7 +192,7 @@ impl<'a> Task<'a> {
         self.subtasks.iter().filter_map(Subtask::load).map(field).sum()
     }
 
-    pub(crate) fn copy_progress(&self) -> maud::Markup {
+    pub(crate) fn copy_progress(&self) -> maud::Html {
         let loads = self.subtasks.iter().filter_map(Subtask::load);
         let progress: Progress = loads.map(pb::LoadStatus::copied).sum();
         ui::progress(progress.percent().into(), 100)

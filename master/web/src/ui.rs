@@ -8,7 +8,7 @@ pub(crate) mod manual;
 mod prose;
 
 use dm_proto::{error_text, pb};
-use maud::{Markup, Render, html};
+use maud::{Html, Output, ToHtml, html};
 
 pub use self::prose::prose;
 use crate::{
@@ -31,9 +31,9 @@ pub enum Tone {
     Good,
 }
 
-impl Render for Tone {
-    fn render_to(&self, buffer: &mut String) {
-        buffer.push_str(match self {
+impl ToHtml for Tone {
+    fn append_html_to(&self, output: &mut Output) {
+        output.push(match self {
             Self::Bad => "bad",
             Self::Warn => "warn",
             Self::Busy => "busy",
@@ -44,32 +44,32 @@ impl Render for Tone {
 }
 
 /// A state in one or two words.
-pub fn badge(tone: Tone, text: &str) -> Markup {
+pub fn badge(tone: Tone, text: &str) -> Html {
     html! { span.badge.(tone) { (text) } }
 }
 
 /// A message in a tinted box.
-pub fn notice(tone: Tone, body: impl Render) -> Markup {
+pub fn notice(tone: Tone, body: impl ToHtml) -> Html {
     html! { div.notice.(tone) data-notice=(tone) { (body) } }
 }
 
 /// A titled panel with `tools` beside the title. Wrap a body that is not a table in `div.pad`.
-pub fn card(id: &str, title: &str, tools: impl Render, body: Markup) -> Markup {
+pub fn card(id: &str, title: &str, tools: impl ToHtml, body: Html) -> Html {
     html! { section.card id=(id) { header { h2 { (title) } div.tools { (tools) } } (body) } }
 }
 
 /// What a panel shows when it has no items.
-pub fn empty(title: &str, hint: impl Render) -> Markup {
+pub fn empty(title: &str, hint: impl ToHtml) -> Html {
     html! { div.empty data-empty { strong { (title) } div { (hint) } } }
 }
 
 /// One labelled value of a `dl.stats`, with a note below it.
-pub fn stat(label: &str, value: impl Render, note: impl Render) -> Markup {
+pub fn stat(label: &str, value: impl ToHtml, note: impl ToHtml) -> Html {
     html! { div { dt { (label) } dd.figure data-stat=(label) { (value) } dd.note { (note) } } }
 }
 
 /// A bar for unfinished work. The total is an estimate, so it stops at 99%.
-pub fn progress(done: i64, total: i64) -> Markup {
+pub fn progress(done: i64, total: i64) -> Html {
     let percent = (done.saturating_mul(100) / total.max(1)).clamp(0, 99);
     html! {
         span.meter {
@@ -84,7 +84,7 @@ pub fn segments<'a>(
     label: &str,
     current: &str,
     links: impl IntoIterator<Item = (&'a str, Url)>,
-) -> Markup {
+) -> Html {
     html! {
         nav.segments aria-label=(label) {
             @for (text, url) in links {
@@ -103,7 +103,7 @@ pub enum Step {
 }
 
 /// A sequence of steps, each with a title and a note.
-pub fn steps<N: Render>(steps: &[(&str, Step, N)]) -> Markup {
+pub fn steps<N: ToHtml>(steps: &[(&str, Step, N)]) -> Html {
     html! {
         ol.steps {
             @for (title, step, note) in steps {
@@ -121,13 +121,13 @@ pub fn steps<N: Render>(steps: &[(&str, Step, N)]) -> Markup {
 }
 
 /// A shell command with a button that copies it.
-pub fn command(line: &str) -> Markup {
+pub fn command(line: &str) -> Html {
     html! { div.command { code data-command { (unbroken(line)) } (copy_button()) } }
 }
 
 /// Text that a browser does not wrap at a hyphen, as in `--dry-run`, unless the word is wider than
 /// the line.
-pub(crate) fn unbroken(text: &str) -> Markup {
+pub(crate) fn unbroken(text: &str) -> Html {
     html! {
         @for piece in text.split_inclusive(char::is_whitespace) {
             @let word = piece.trim_end();
@@ -137,25 +137,25 @@ pub(crate) fn unbroken(text: &str) -> Markup {
 }
 
 /// A file or statement with a button that copies it.
-pub fn code(text: &str) -> Markup {
+pub fn code(text: &str) -> Html {
     html! { div.code { pre data-code { (text) } (copy_button()) } }
 }
 
-fn copy_button() -> Markup {
+fn copy_button() -> Html {
     html! { button.copy type="button" data-copy { "Copy" } }
 }
 
 /// The button of an action; nothing if the caller cannot execute it now.
-pub fn button(frame: &Frame, action: &Action) -> Markup {
+pub fn button(frame: &Frame, action: &Action) -> Html {
     styled_button(frame, action, false)
 }
 
 /// As [`button`], for the action that helps most.
-pub fn main_button(frame: &Frame, action: &Action) -> Markup {
+pub fn main_button(frame: &Frame, action: &Action) -> Html {
     styled_button(frame, action, true)
 }
 
-fn styled_button(frame: &Frame, action: &Action, is_main: bool) -> Markup {
+fn styled_button(frame: &Frame, action: &Action, is_main: bool) -> Html {
     let verb = action.verb;
     let line = action.command_line();
     html! {
@@ -178,22 +178,22 @@ fn styled_button(frame: &Frame, action: &Action, is_main: bool) -> Markup {
 }
 
 /// Actions as buttons, each beside its dmctl command.
-pub fn fixes(frame: &Frame, actions: &[Action]) -> Markup {
+pub fn fixes(frame: &Frame, actions: &[Action]) -> Html {
     html! { div.fixes { @for action in actions { (fix(button(frame, action), action)) } } }
 }
 
 /// One row of a `div.fixes`.
-pub(crate) fn fix(button: Markup, action: &Action) -> Markup {
+pub(crate) fn fix(button: Html, action: &Action) -> Html {
     html! { div { (button) (command(&action.command_line())) } }
 }
 
 /// An error in DM's text form, or any other message, as a notice.
-pub fn failure(text: &str) -> Markup {
+pub fn failure(text: &str) -> Html {
     notice(Tone::Bad, error(&error_text::parse_or_plain(text)))
 }
 
 /// An error's message, cause, statement and workaround.
-pub fn error(error: &pb::ProcessError) -> Markup {
+pub fn error(error: &pb::ProcessError) -> Html {
     let parts = error_text::Parts::of(error);
     html! {
         p.message {
@@ -218,7 +218,7 @@ pub fn error(error: &pb::ProcessError) -> Markup {
 
 /// A notice if the data is still being read, cannot be read, or is old; otherwise nothing. `what`
 /// names the data, as in `the tables`.
-pub(crate) fn freshness<T>(frame: &Frame, what: &str, fetched: &Fetched<T>) -> Markup {
+pub(crate) fn freshness<T>(frame: &Frame, what: &str, fetched: &Fetched<T>) -> Html {
     let text = match (fetched.time_ms, &fetched.error) {
         (Some(time_ms), None) if frame.now_ms - time_ms < FRESH_MS => return html! {},
         (Some(time_ms), _) => format!("Showing {what} as of {} ago.", frame.age(time_ms)),

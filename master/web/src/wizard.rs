@@ -18,7 +18,7 @@ use dm_model::{
     error::Report,
     human::{bytes, plural},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 
 pub use self::review::{Finding, Review, Severity};
 use crate::{
@@ -221,7 +221,7 @@ impl Wizard {
     }
 }
 
-fn progress(current: Step) -> Markup {
+fn progress(current: Step) -> Html {
     let state = |step: Step| match step {
         _ if step < current || current == Step::Started => ui::Step::Done,
         _ if step == current => ui::Step::Current(Tone::Busy),
@@ -230,7 +230,7 @@ fn progress(current: Step) -> Markup {
     ui::steps(&STEPS.map(|(step, _, title)| (title, state(step), String::new())))
 }
 
-fn waiting(job: Job) -> Markup {
+fn waiting(job: Job) -> Html {
     let title = match job {
         Job::Connect => "Connecting to the servers…",
         Job::Check => "Checking servers and tables…",
@@ -256,12 +256,12 @@ fn total<'a>(tables: impl Iterator<Item = &'a Table>) -> String {
     format!("{}, about {} and {size}", plural(n_tables, "table"), plural(n_rows, "row"))
 }
 
-fn refusal(error: &Report) -> Markup {
+fn refusal(error: &Report) -> Html {
     html! { div role="alert" { (ui::failure(&reworded(error.clone()).to_string())) } }
 }
 
 /// The Enter key activates a form's first button, so a form whose first visible button is not the
 /// main one begins with this.
-fn default_button() -> Markup {
+fn default_button() -> Html {
     html! { button hidden { "Continue" } }
 }

@@ -12,7 +12,6 @@
 //! out that the mirror itself has caused the error.
 
 use std::{
-    convert::Infallible,
     io,
     sync::{Arc, OnceLock, atomic::Ordering::Relaxed, mpsc},
     time::Duration,
@@ -240,7 +239,7 @@ impl Shared {
 
     /// Regularly lets all trials end, so that a replicated DDL gets its metadata locks; see
     /// [`crate::limits`]. The lock is fair, so no executor gets it while this waits.
-    async fn pause_regularly(&self) -> Infallible {
+    async fn pause_regularly(&self) -> ! {
         loop {
             sleep(PAUSE_EVERY).await;
             let _exclusive = self.pause_lock.write().await;

@@ -1,6 +1,6 @@
 //! The listener, and the life of a client connection from its login to its end. Each has one task.
 
-use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use tokio::{
@@ -95,7 +95,7 @@ impl Service {
 }
 
 /// Answers every client with an error that contains `reason`. For a proxy that knows no server yet.
-pub async fn refuse(listener: &TcpListener, reason: &str) -> Infallible {
+pub async fn refuse(listener: &TcpListener, reason: &str) -> ! {
     loop {
         match listener.accept().await {
             // The packet fits into the socket's buffer, so no client can delay the others.

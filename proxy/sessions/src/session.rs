@@ -8,7 +8,6 @@
 //! session publishes a `Stage` for each round, which says whether it could move.
 
 use std::{
-    convert::Infallible,
     future::poll_fn,
     pin::pin,
     task::{Context, Poll, ready},
@@ -49,7 +48,7 @@ impl<'a> Session<'a> {
         session
     }
 
-    pub(crate) async fn run(&mut self) -> Result<Infallible> {
+    pub(crate) async fn run(&mut self) -> Result<!> {
         // The capture of a held session. It is kept across rounds, because the session may see only
         // the last of several orders.
         let mut held = None;

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context as _, Result, ensure};
 use dm_tests::{Pair, Server, Version, pair::BeginsAt, subtask::Run};
 use mysql_async::{Conn, prelude::Queryable};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use self::graph::{Graph, N_TABLES};
 

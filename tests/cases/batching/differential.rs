@@ -6,7 +6,7 @@ use std::{fmt::Write as _, sync::Arc};
 use anyhow::{Context as _, Result, ensure};
 use dm_tests::{Pair, Version};
 use mysql_async::prelude::Queryable;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tempfile::NamedTempFile;
 use tracing_subscriber::util::SubscriberInitExt as _;
 

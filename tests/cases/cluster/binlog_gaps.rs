@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use dm_mysql::{inspector::Inspector, source::unlogged};
 use dm_tests::{Server, ServerKind, ServerOptions, cluster::Options, pair::end_of_log, wait};
 use mysql_async::prelude::Queryable;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use serde_json::Value;
 
 use crate::cluster::fixture::{Fixture, SOON, says, source_text};

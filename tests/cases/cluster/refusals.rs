@@ -11,7 +11,7 @@ use dm_tests::{
     process::free_port,
 };
 
-use rand::{RngCore, SeedableRng, rngs::StdRng};
+use rand::{Rng, SeedableRng, rngs::StdRng};
 use serde_json::Value;
 
 use super::fixture::{Fixture, SOON, execute, has_code, refused, rows, says, source_text};

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use dm_tests::{Server, ServerKind, Version, wait};
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use serde_json::Value;
 
 use crate::cutover::fixture::{Environment, SOON, UTF8, checklist, items};

@@ -10,7 +10,7 @@ use std::{fs, path::Path};
 use anyhow::{Context as _, Result, ensure};
 use dm_tests::Server;
 use mysql_async::{Conn, prelude::Queryable};
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::{
     column::{Class, pick},

@@ -2,7 +2,7 @@
 //! treat differently.
 
 use dm_tests::ServerKind;
-use rand::{Rng, rngs::StdRng, seq::IndexedRandom as _};
+use rand::{RngExt, rngs::StdRng, seq::IndexedRandom as _};
 
 use super::world::Servers;
 

@@ -1,7 +1,7 @@
 //! Checks and unique keys with names. DROP CONSTRAINT does not say which of them it removes, or
 //! whether a foreign key.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::{
     column::{Class, pick},

@@ -1,7 +1,7 @@
 //! Kinds of DDL. Each has a name, with which it can be switched off.
 
 use dm_tests::ServerKind;
-use rand::{Rng as _, seq::index::sample};
+use rand::{RngExt as _, seq::index::sample};
 
 use super::{
     column::{self, Class, pick},

@@ -2,7 +2,7 @@
 //! that parents have children and deleted keys come again.
 
 use dm_model::TableName;
-use rand::{Rng as _, rngs::StdRng};
+use rand::{RngExt as _, rngs::StdRng};
 
 use super::column::pick;
 

@@ -2,7 +2,7 @@
 //! foreign keys there were.
 
 use dm_tests::{ServerKind, Version};
-use rand::{Rng as _, rngs::StdRng};
+use rand::{RngExt as _, rngs::StdRng};
 
 use super::{
     column::pick,

@@ -2,7 +2,7 @@
 //! done something or not.
 
 use dm_tests::ServerKind;
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::{
     column::{Class, pick},

@@ -1,7 +1,7 @@
 //! Chooses the sources and routes of a random history.
 
 use dm_model::TableName;
-use rand::{Rng as _, rngs::StdRng};
+use rand::{RngExt as _, rngs::StdRng};
 
 use super::{
     column::pick,

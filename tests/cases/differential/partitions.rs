@@ -1,7 +1,7 @@
 //! DDL that removes or moves the rows of a partition. The binlog has no rows for it.
 
 use dm_tests::ServerKind;
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::{
     column::{Class, pick},

@@ -1,7 +1,7 @@
 //! DDL whose result depends on a variable of the source's session. The variable may stay set for
 //! later statements.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::{
     column::{Class, pick},

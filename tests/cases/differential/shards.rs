@@ -4,7 +4,7 @@
 //! The rows of a shard that is emptied or dropped stay in the target. So they are deleted first,
 //! and the comparison shows whether those of the other shards have survived.
 
-use rand::{Rng as _, rngs::StdRng};
+use rand::{RngExt as _, rngs::StdRng};
 
 #[derive(Debug, Clone)]
 struct Shard {

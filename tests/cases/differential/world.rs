@@ -4,7 +4,7 @@
 
 use dm_model::TableName;
 use dm_tests::{ServerKind, Version};
-use rand::{Rng, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt, SeedableRng as _, rngs::StdRng};
 
 use super::column::{self, Class, Type, pick, value};
 

@@ -1,7 +1,7 @@
 //! Random conditions and rows. A condition grows from a grammar in which `@x` stands for any choice
 //! of the rule `x`.
 
-use rand::{Rng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, rngs::StdRng, seq::IndexedRandom};
 
 const TEXTS: &str = concat!(
     r"''; 'a'; 'A'; 'a '; ' a'; 'ä'; 'ab'; 'Abc'; 'a_c'; 'a%'; 'é1'; ",

@@ -15,7 +15,6 @@ use tokio_rustls::{
     TlsAcceptor,
     rustls::{
         ServerConfig,
-        crypto::ring,
         pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
     },
 };
@@ -47,7 +46,7 @@ impl Receiver {
         let folder = tempfile::tempdir()?;
         let authority = Authority::create(folder.path(), "chat")?;
         let signed = authority.sign("chat", &["127.0.0.1", "pager.invalid"])?;
-        let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        let config = ServerConfig::builder_with_provider(dm_runtime::tls::crypto_provider())
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
             .with_single_cert(

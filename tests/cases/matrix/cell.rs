@@ -6,7 +6,7 @@
 use std::fmt;
 
 use dm_tests::ServerKind;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 /// What happens to the process at a fail point.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use dm_tests::writer::Writer;
 use mysql_async::{Conn, Opts, prelude::Queryable};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::time::sleep;
 
 use crate::matrix::cell::Scenario;

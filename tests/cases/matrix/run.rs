@@ -13,7 +13,7 @@ use dm_tests::{
     writer::Writer,
 };
 use nix::sys::signal::Signal;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use crate::matrix::{
     cell::{Action, Cell, FailPoint, Scenario},

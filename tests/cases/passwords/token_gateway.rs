@@ -40,7 +40,10 @@ impl TokenGateway {
         let cert = CertificateDer::from_pem_file(signed.cert)?;
         let key = PrivateKeyDer::from_pem_file(signed.key)?;
         let tls = Arc::new(
-            ServerConfig::builder().with_no_client_auth().with_single_cert(vec![cert], key)?,
+            ServerConfig::builder_with_provider(dm_runtime::tls::crypto_provider())
+                .with_safe_default_protocol_versions()?
+                .with_no_client_auth()
+                .with_single_cert(vec![cert], key)?,
         );
 
         let listener = TcpListener::bind("127.0.0.1:0").await?;

@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 use anyhow::{Context, Result, ensure};
 use dm_tests::{Server, Version};
 use mysql_async::prelude::Queryable;
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 use super::differential::{Probe, cut_over, expect_reported, observe, seeds};
 use crate::cutover::fixture::Environment;

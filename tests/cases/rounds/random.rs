@@ -20,7 +20,7 @@ use dm_tests::{
     subtask::{LIMIT, Run},
 };
 use mysql_async::{Conn, prelude::Queryable};
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::SliceRandom};
 
 use super::{
     execute_ddl, execute_write, next_round_query, number_from_env,

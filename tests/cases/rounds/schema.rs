@@ -7,7 +7,7 @@
 use std::ops::Range;
 
 use dm_tests::Version;
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 use super::shape::{Role, Shape};
 

@@ -14,7 +14,7 @@ use dm_row::{
 };
 use dm_tests::{Server, ServerKind, ServerOptions};
 use mysql_async::{Conn, prelude::Queryable};
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
 
 /// Each text uses characters from only one of these sets, so that many texts are equal. The sets
 /// have accents, digits of other scripts, characters that expand or are ignored, character

@@ -16,7 +16,7 @@ use dm_shard::{
 use dm_tests::{Server, ServerOptions, Version};
 use dm_translate::{Product, Subject, Translator};
 use mysql_async::{Conn, Row, Value, prelude::Queryable};
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 use crate::servers::translation::recording::recorded_servers;
 

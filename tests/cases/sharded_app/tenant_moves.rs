@@ -7,7 +7,7 @@ use dm_tests::{
     cluster::{Cluster, Options},
     http,
 };
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::fixture::{App, TABLES};
 use crate::migrate::fixture::{LIMIT, Run};

@@ -13,7 +13,7 @@ use dm_tests::{
     wait,
 };
 use mysql_async::{Conn, Opts, prelude::Queryable};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::pair::{LIMIT, Pair};
 

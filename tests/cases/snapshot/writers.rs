@@ -6,7 +6,7 @@ use dm_tests::{
     writer::{Writer, WriterControl},
 };
 use mysql_async::{Conn, Opts, prelude::Queryable};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 /// A kind of key. Table `t` of a schema has it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

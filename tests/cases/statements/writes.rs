@@ -1,7 +1,5 @@
 //! Equal servers under writes: what a statement leaves open, and rows that change, are no findings.
 
-use std::convert::Infallible;
-
 use anyhow::{Result, ensure};
 use mysql_async::prelude::Queryable;
 
@@ -75,7 +73,7 @@ pub(crate) async fn only_the_real_difference_is_found(shop: &Shop) -> Result<()>
 }
 
 /// Writes as fast as replication can follow.
-async fn write(shop: &Shop, sql: &str) -> Result<Infallible> {
+async fn write(shop: &Shop, sql: &str) -> Result<!> {
     let mut conn = shop.pair.source.connect().await?;
     loop {
         for _ in 0..rand::random_range(200..400) {

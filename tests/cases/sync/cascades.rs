@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use dm_tests::{ServerKind, ServerOptions, Version, gate::Gate, wait};
 use mysql_async::{Conn, prelude::Queryable};
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 use crate::sync::{fixture::Pair, on_pairs};
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, btree_map::Entry};
 use anyhow::{Context as _, Result, ensure};
 use dm_tests::{ServerKind, ServerOptions};
 use mysql_async::prelude::Queryable;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use crate::sync::{
     fixture::{Pair, Run},

@@ -6,7 +6,7 @@ use dm_model::TableName;
 use dm_subtask::{assignment::TableAction, status::SyncView};
 use dm_tests::{Version, contents};
 use dm_validation::record::Verdict;
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
 
 use crate::{
     sync::{

@@ -11,7 +11,7 @@ use dm_tests::{
     writer::Writer,
 };
 use mysql_async::{Conn, prelude::Queryable};
-use rand::Rng;
+use rand::RngExt;
 
 use crate::sync::{fixture::Pair, on_pairs};
 

@@ -11,7 +11,7 @@ use dm_model::TableName;
 use dm_subtask::assignment::TableAction;
 use dm_tests::{ServerKind, ServerOptions};
 use mysql_async::prelude::Queryable;
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::IteratorRandom as _};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IteratorRandom as _};
 
 use crate::sync::{fixture::Pair, on_pairs};
 

@@ -8,7 +8,7 @@ use dm_model::{NameRule, TableName};
 use dm_tests::{Server, ServerKind, ServerOptions, Version, contents};
 use mysql_async::{Conn, prelude::Queryable};
 use rand::{
-    Rng as _, SeedableRng as _,
+    RngExt as _, SeedableRng as _,
     rngs::StdRng,
     seq::{IndexedRandom as _, SliceRandom as _},
 };

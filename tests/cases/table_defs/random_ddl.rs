@@ -3,7 +3,7 @@
 
 use dm_ddl::table::{DataType, IndexKind, Table};
 use dm_tests::ServerKind;
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 pub(crate) struct DdlGenerator {
     rng: StdRng,
@@ -146,8 +146,7 @@ impl DdlGenerator {
     /// The parts of a key over the table's columns.
     fn parts(&mut self, columns: &[String]) -> String {
         let n_parts = self.rng.random_range(1..=2.min(columns.len().max(1)));
-        let chosen: Vec<String> =
-            columns.choose_multiple(&mut self.rng, n_parts).cloned().collect();
+        let chosen: Vec<String> = columns.sample(&mut self.rng, n_parts).cloned().collect();
         let parts: Vec<String> = chosen
             .into_iter()
             .map(|name| match self.rng.random_range(0..5) {
@@ -224,7 +223,7 @@ impl DdlGenerator {
 
         // Each clause changes a column of its own, because servers differ if two clauses change the
         // same column.
-        let own = columns.choose_multiple(&mut self.rng, n_clauses).cloned().collect::<Vec<_>>();
+        let own = columns.sample(&mut self.rng, n_clauses).cloned().collect::<Vec<_>>();
         let is_alone = own.len() == 1;
         let clauses: Vec<String> =
             own.into_iter().map(|old| self.clause(name, table, &columns, old, is_alone)).collect();

@@ -2,7 +2,7 @@
 //! used, so that keys often serve each other's foreign keys and ask for the same name.
 
 use dm_ddl::table::Table;
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 /// The table to which all foreign keys refer.
 pub(crate) const PARENT: &str = "CREATE TABLE parent (id INT PRIMARY KEY, x INT, UNIQUE (id, x))";

@@ -16,7 +16,7 @@ use dm_tests::{
     pair::end_of_log,
     server::mysqldump,
 };
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::process::Command;
 
 use self::topology::{History, Role, Topology};

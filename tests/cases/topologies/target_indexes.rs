@@ -13,7 +13,7 @@ use dm_tests::{
     wait,
 };
 use mysql_async::{Row, prelude::Queryable};
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
 
 const DEFINITION: &str = "(id INT PRIMARY KEY, v INT, w INT, a INT, b INT, s VARCHAR(20), \
                           KEY k (w), KEY kb (w, b)) COLLATE utf8mb4_bin";

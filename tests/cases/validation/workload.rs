@@ -9,7 +9,7 @@ use dm_tests::{
     writer::{Writer, WriterControl},
 };
 use mysql_async::{Conn, prelude::Queryable};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::time::{MissedTickBehavior, interval};
 
 pub(crate) const TABLES: &str = "

@@ -1,6 +1,8 @@
 //! Raft's messages over the simulated network. There is one call at a time to each peer;
 //! production's pipelined stream of entries is not simulated.
 
+#![allow(clippy::result_large_err, reason = "the error types of these answers are openraft's")]
+
 use std::{future::Future, sync::Arc, time::Duration};
 
 use bytes::Bytes;

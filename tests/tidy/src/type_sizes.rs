@@ -49,10 +49,9 @@ fn measure(sources: &[Source]) -> BTreeMap<(String, String), TypeSize> {
                 for item in items {
                     let ImplItem::Fn(method) = item else { continue };
                     size.n_methods += 1;
-                    size.holds_state |= method
-                        .sig
-                        .receiver()
-                        .is_some_and(|it| it.reference.is_some() && it.mutability.is_some());
+                    size.holds_state |= method.sig.receiver().is_some_and(|it| {
+                        matches!(it.kind, syn::ReceiverKind::Reference(_, _, Some(_)))
+                    });
                 }
             }
         }

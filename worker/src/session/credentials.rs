@@ -3,7 +3,7 @@
 //! Masters and workers share the refusals, so that their periodic logins do not lock the account. A
 //! login is *withheld* if it fails without being sent, because of such a refusal.
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use dm_mysql::connector::background;
 use dm_proto::{
@@ -21,7 +21,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 pub(super) async fn report(
     certificates: CertificateSource,
     outbox: mpsc::WeakSender<WorkerMessage>,
-) -> Infallible {
+) -> ! {
     let mut refusals = background::Changes::subscribe();
     let mut sent = Credentials::default();
 

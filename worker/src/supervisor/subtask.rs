@@ -9,7 +9,7 @@
 //! `Failed`. `cell` is the status that the DM-master leader sees, and its `desired_revision` tells
 //! the leader which pause or resume request it reflects.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use dm_model::{
     ClusterId, Stage, SubtaskId, UnitKind, UnixMillis,
@@ -526,7 +526,7 @@ impl SubtaskRunner {
 }
 
 /// Cancels `fenced` when the target has a newer epoch, even if the subtask is idle or paused.
-async fn watch_owner(cell: StatusCell, fenced: CancellationToken) -> Infallible {
+async fn watch_owner(cell: StatusCell, fenced: CancellationToken) -> ! {
     cell.owner_watch().fenced(|| cell.read().stage == Stage::Running).await;
     fenced.cancel();
 

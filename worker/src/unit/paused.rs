@@ -4,7 +4,7 @@
 //! It borrows (*leases*) the connection that all subtasks of the source share, so it usually needs
 //! no login.
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use dm_model::{Location, Stage};
 use dm_mysql::schema;
@@ -30,7 +30,7 @@ pub async fn follow_source(
     mut desired: watch::Receiver<Assignment>,
     key: PasswordKey,
     cell: StatusCell,
-) -> Infallible {
+) -> ! {
     loop {
         let assignment = desired.borrow().clone();
         let source_yaml = assignment.source_yaml.clone();
@@ -43,7 +43,7 @@ pub async fn follow_source(
     }
 }
 
-async fn poll(assignment: Assignment, key: PasswordKey, cell: &StatusCell) -> Infallible {
+async fn poll(assignment: Assignment, key: PasswordKey, cell: &StatusCell) -> ! {
     sleep(PERIOD).await;
     let view = cell.read();
     if view.stage == Stage::Paused

@@ -7,7 +7,7 @@
 //! The *forecast* says how long the source will keep the oldest binlog file that the subtask needs.
 //! It is derived from *listings*: the source's binlog files with its expiry settings.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use dm_config::{SubtaskConfig, db::DbConfig};
 use dm_feed::direct;
@@ -51,7 +51,7 @@ pub async fn follow(
     key: PasswordKey,
     cell: StatusCell,
     starts: StartQueue,
-) -> Infallible {
+) -> ! {
     loop {
         sleep(TICK).await;
         starts.yield_to_starts().await;
@@ -107,7 +107,7 @@ struct Listed {
 }
 
 impl Watcher {
-    async fn run(mut self, cell: &StatusCell) -> Infallible {
+    async fn run(mut self, cell: &StatusCell) -> ! {
         let mut due = Instant::now();
         let mut is_denied = false;
         loop {

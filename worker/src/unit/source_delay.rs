@@ -4,7 +4,7 @@
 //! If the source is itself a replica, its channels (`SHOW REPLICA STATUS`) show how far it is
 //! behind its primary.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use dm_config::db::DbConfig;
 use dm_feed::{
@@ -22,13 +22,9 @@ static OF_PAUSED: Answers<DbConfig, ChannelReading> = Answers::new();
 
 /// For a running subtask. Runs until it is dropped. So long, a question about `synced` may trigger
 /// the same poll.
-pub(super) async fn follow(
-    source: Source,
-    subtask: &ResolvedSubtask,
-    cell: &StatusCell,
-) -> Infallible {
+pub(super) async fn follow(source: Source, subtask: &ResolvedSubtask, cell: &StatusCell) -> ! {
     if !subtask.config.mode.has_sync() {
-        return std::future::pending().await;
+        std::future::pending::<!>().await
     }
 
     let source = Arc::new(source);
@@ -51,7 +47,7 @@ pub(super) async fn refresh(lease: &mut Lease<'_>, subtask: &ResolvedSubtask, ce
     let read = Box::pin(async {
         let at = clock::wall();
         let channels = replica_status::read(&mut lease.conn, &lease.facts).await.ok();
-        Ok::<_, Infallible>(ChannelReading { at, channels })
+        Ok::<_, !>(ChannelReading { at, channels })
     });
 
     let Ok(reading) = OF_PAUSED.get(subtask.config.from.clone(), MAX_AGE, read).await;

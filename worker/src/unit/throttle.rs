@@ -1,8 +1,6 @@
 //! Keeps the subtask's limiters in line with the `throttle` section of its task file, which may
 //! change during a run.
 
-use std::convert::Infallible;
-
 use dm_config::{SubtaskConfig, TaskConfig, task::TaskMode};
 use dm_insight::throttle::Gauge;
 use dm_subtask::{assignment::Assignment, status::StatusCell};
@@ -14,7 +12,7 @@ pub(super) async fn follow(
     mut desired: watch::Receiver<Assignment>,
     config: &SubtaskConfig,
     cell: &StatusCell,
-) -> Infallible {
+) -> ! {
     // These modes load a dump, so no source is measured.
     let source = (!matches!(config.mode, TaskMode::Load | TaskMode::LoadAndSync))
         .then_some(config.copy_from());

@@ -103,7 +103,7 @@ mod subtask;
 mod sweep;
 mod target_watch;
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use dm_config::SubtaskConfig;
 use dm_model::{ExponentialBackoff, error::Report};
@@ -136,7 +136,7 @@ const MAX_ATTEMPTS: u32 = 5;
 
 /// Validates beside replication until the future is dropped. Every failure is shown in the status
 /// and retried.
-pub async fn run(subtask: Subtask, inbox: &mut Inbox) -> Infallible {
+pub async fn run(subtask: Subtask, inbox: &mut Inbox) -> ! {
     let subtask = Arc::new(subtask);
     let mut backoff = BACKOFF;
     loop {

@@ -20,7 +20,7 @@ mod run;
 mod survey;
 mod window;
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use dm_fence::departure::State;
 use dm_model::{
@@ -48,7 +48,7 @@ const BACKOFF: ExponentialBackoff =
     ExponentialBackoff::new(Duration::from_millis(250), Duration::from_secs(2));
 
 /// Sweeps until the future is dropped. `fence` is that of the subtask's current ownership.
-pub async fn sweep(subtask: Subtask, fence: Arc<FenceTarget>) -> Infallible {
+pub async fn sweep(subtask: Subtask, fence: Arc<FenceTarget>) -> ! {
     let subtask = Arc::new(subtask);
     let mut backoff = BACKOFF;
 

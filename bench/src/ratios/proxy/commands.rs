@@ -1,9 +1,7 @@
 //! Where the time of `dmctl cutover` and `dmctl rollback` goes, for a validated task whose
 //! application writes through dm-proxy. The clients neither retry nor reconnect.
 
-use std::{
-    cell::Cell, cmp::Reverse, collections::BTreeMap, convert::Infallible, io::Write, time::Duration,
-};
+use std::{cell::Cell, cmp::Reverse, collections::BTreeMap, io::Write, time::Duration};
 
 use anyhow::{Context, Result};
 use dm_proto::pb::{ListCutoversRequest, master_client::MasterClient};
@@ -128,10 +126,7 @@ fn analysis_time(cluster: &Cluster) -> Duration {
 }
 
 /// Adds up what the status says that the cutover waits for, without the numbers in those texts.
-async fn sample_waits(
-    cluster: &Cluster,
-    waits: &mut BTreeMap<String, Duration>,
-) -> Result<Infallible> {
+async fn sample_waits(cluster: &Cluster, waits: &mut BTreeMap<String, Duration>) -> Result<!> {
     let mut master = MasterClient::new(probe::channel(&cluster.master_addrs()[0])?);
     loop {
         let began = Instant::now();
@@ -146,7 +141,7 @@ async fn sample_waits(
 }
 
 impl Application {
-    async fn client(&self, mut conn: Conn, workload: Workload) -> Result<Infallible> {
+    async fn client(&self, mut conn: Conn, workload: Workload) -> Result<!> {
         loop {
             let began = Instant::now();
             for sql in workload.transaction() {

@@ -1,6 +1,6 @@
 //! The database `app` at any size, its application, and the comparison by the servers.
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use dm_tests::Server;
@@ -66,7 +66,7 @@ impl Shop {
 
     /// The application: each transaction changes an account and appends to the log. It ends only
     /// with an error, such as that of a cutover's write block.
-    pub(super) async fn write(self, mut conn: Conn) -> Result<Infallible> {
+    pub(super) async fn write(self, mut conn: Conn) -> Result<!> {
         let mut ticks = interval(TRANSACTION_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
 

@@ -62,10 +62,7 @@ fn value(comment: &str) -> Option<usize> {
 /// A `#` begins a comment if the data stay the same without what follows it. Within quotes or in a
 /// block text it does not.
 fn is_comment(text: &str, at: usize) -> bool {
-    let data = |text: &str| -> Option<serde_json::Value> {
-        let options = serde_saphyr::options! { with_snippet: false };
-        serde_saphyr::from_str_with_options(text, options).ok()
-    };
+    let data = |text: &str| crate::yaml::parse::<serde_json::Value>(text).ok();
     let end = text[at..].find('\n').map_or(text.len(), |length| at + length);
     let without = format!("{}{}", &text[..at], &text[end..]);
 

@@ -153,7 +153,7 @@ pub fn offset_at(name: &str, unix_seconds: i64) -> Option<String> {
 /// Parses the server's local time for a timestamp, `2020-01-01 09:00:00`.
 fn sample(timestamp: i64, text: &str) -> Option<Sample> {
     let local: DateTime = text.parse().ok()?;
-    let shown = local.to_zoned(jiff::tz::TimeZone::UTC).ok()?.timestamp().as_second();
+    let shown = local.to_zoned_datetime(jiff::tz::TimeZone::UTC).ok()?.timestamp().as_second();
     Some((Timestamp::from_second(timestamp).ok()?, i32::try_from(shown - timestamp).ok()?))
 }
 
@@ -190,8 +190,10 @@ mod tests {
     fn samples(zone: &str) -> Vec<Sample> {
         let zone = TimeZoneDatabase::bundled().get(zone).unwrap();
         let answer = |timestamp: i64| {
-            let local =
-                Timestamp::from_second(timestamp).unwrap().to_zoned(zone.clone()).datetime();
+            let local = Timestamp::from_second(timestamp)
+                .unwrap()
+                .to_zoned_datetime(zone.clone())
+                .datetime();
             sample(timestamp, &local.strftime("%Y-%m-%d %H:%M:%S").to_string()).unwrap()
         };
 

@@ -89,7 +89,7 @@ impl Fields {
     }
 
     fn into_text(self, meta: &Metadata<'_>) -> String {
-        let time = jiff::Zoned::now().strftime("%Y/%m/%d %H:%M:%S%.3f %:z").to_string();
+        let time = jiff::ZonedDateTime::now().strftime("%Y/%m/%d %H:%M:%S%.3f %:z").to_string();
         let file =
             meta.file().and_then(|path| Path::new(path).file_name()?.to_str()).unwrap_or("unknown");
         let mut line = format!(

@@ -5,12 +5,15 @@ use std::{fs, io, sync::Arc, time::SystemTime};
 
 use rustls::{
     ClientConfig, RootCertStore, ServerConfig,
-    crypto::{CryptoProvider, ring},
+    crypto::CryptoProvider,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
     server::WebPkiClientVerifier,
 };
 
-use super::{client_name::NamedClients, expiry::Certificates, server_name::NamedServers};
+use super::{
+    client_name::NamedClients, expiry::Certificates, provider::crypto_provider,
+    server_name::NamedServers,
+};
 
 /// What both ends may speak: gRPC and, for status and metrics, HTTP/1.
 const SERVER_PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
@@ -71,7 +74,7 @@ impl PemFiles {
     }
 
     pub(super) fn load(&self) -> Result<Loaded, TlsError> {
-        let provider = Arc::new(ring::default_provider());
+        let provider = crypto_provider();
         let mut roots = RootCertStore::empty();
         let authorities = certificates(&self.ca)?;
         for authority in &authorities {

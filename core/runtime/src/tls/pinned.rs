@@ -8,12 +8,15 @@ use std::{fmt, str::FromStr, sync::Arc};
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, ServerConfig, SignatureScheme,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature},
+    crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature},
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
 use sha2::{Digest, Sha256};
 
-use super::files::{TlsError, certificates, private_key, refused};
+use super::{
+    files::{TlsError, certificates, private_key, refused},
+    provider::crypto_provider,
+};
 
 const PREFIX: &str = "sha256:";
 
@@ -54,7 +57,7 @@ impl FromStr for Fingerprint {
 
 /// `path` has the certificate and its key.
 pub(super) fn server(path: &str) -> Result<ServerConfig, TlsError> {
-    let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let mut config = ServerConfig::builder_with_provider(crypto_provider())
         .with_safe_default_protocol_versions()
         .map_err(refused(path))?
         .with_no_client_auth()
@@ -65,7 +68,7 @@ pub(super) fn server(path: &str) -> Result<ServerConfig, TlsError> {
 }
 
 pub(super) fn client(fingerprint: Fingerprint) -> ClientConfig {
-    let provider = Arc::new(ring::default_provider());
+    let provider = crypto_provider();
     let verifier =
         PinnedServer { fingerprint, algorithms: provider.signature_verification_algorithms };
     let mut config = ClientConfig::builder_with_provider(provider)

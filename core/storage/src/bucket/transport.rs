@@ -143,8 +143,9 @@ fn tls_config() -> Result<ClientConfig, Box<dyn std::error::Error>> {
         );
     }
 
-    let builder =
-        ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    #[expect(deprecated, reason = "ring, as in `dm_runtime::tls::crypto_provider`")]
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let builder = ClientConfig::builder_with_provider(provider);
 
     Ok(builder
         .with_safe_default_protocol_versions()?

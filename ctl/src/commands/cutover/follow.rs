@@ -11,10 +11,7 @@
 //! The *attendant* is the dmctl that has started the cutover; any other is an observer. The user's
 //! commands are the shell commands that pause, switch and resume the application's traffic.
 
-use std::{
-    convert::Infallible,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use dm_proto::pb::{
@@ -137,13 +134,13 @@ async fn until_left(
 
 /// Asks the leader to abort, or says why that is impossible. It never returns, so that `poll` can
 /// follow the cutover to its end.
-async fn abort(mut link: Link<'_>, id: u64, mut stage: CutoverStage) -> Infallible {
+async fn abort(mut link: Link<'_>, id: u64, mut stage: CutoverStage) -> ! {
     if matches!(stage, CutoverStage::Preparing | CutoverStage::Blocking) {
         say("Interrupted: aborting the cutover. Another Ctrl-C leaves without waiting for that.");
         let op = CutoverOp::AbortCutover.into();
         let request =
             OperateCutoverRequest { task: link.task.clone(), op, id, ..Default::default() };
-        let Err(error) = link.operate(request).await else { return std::future::pending().await };
+        let Err(error) = link.operate(request).await else { std::future::pending().await };
 
         stage = link.last().await.ok().flatten().map_or(stage, |it| it.stage());
         if matches!(stage, CutoverStage::Preparing | CutoverStage::Blocking) {

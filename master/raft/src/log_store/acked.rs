@@ -57,7 +57,7 @@ impl AckedMark {
             }
         }
 
-        let newest = bytes.chunks_exact(SLOT).filter_map(read_slot).max();
+        let newest = bytes.as_chunks().0.iter().filter_map(read_slot).max();
         let (serial, index, vote) = newest.unwrap_or_default();
 
         Ok(Self { file, serial, index, vote, unsynced: 0 })
@@ -136,7 +136,7 @@ impl AckedMark {
 
 /// The serial number, the index and the vote in a slot. `None` if the slot is damaged or was never
 /// written.
-fn read_slot(slot: &[u8]) -> Option<(u64, u64, MarkedVote)> {
+fn read_slot(slot: &[u8; SLOT]) -> Option<(u64, u64, MarkedVote)> {
     let number = |range: Range<usize>| slot[range].try_into().ok().map(u64::from_le_bytes);
 
     let serial = number(0..8)?;

@@ -1,7 +1,7 @@
 //! Keeps the evidence about this master's own disk current: its free space, and the duration of a
 //! synced write while Raft makes none. Either may hang, so nothing else waits for them.
 
-use std::{convert::Infallible, io, sync::Arc, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 use tokio::{sync::watch, time::sleep};
 use tokio_util::sync::CancellationToken;
@@ -30,7 +30,7 @@ pub(super) async fn run(
     }
 }
 
-async fn measure_space(disk: Arc<Disk>) -> Infallible {
+async fn measure_space(disk: Arc<Disk>) -> ! {
     loop {
         sleep(SPACE_PERIOD).await;
 

@@ -7,7 +7,7 @@
 //! cluster id, node ids and first membership from that list. Any other master *joins*: the leader
 //! assigns its node id and adds it as a learner, and it then asks to become a voter.
 
-use std::{collections::BTreeMap, convert::Infallible, path::Path, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
 use dm_proto::raft::{self as pb, raft_peer_server::RaftPeerServer};
 use dm_runtime::{Shutdown, serve, tls::Tls};
@@ -246,7 +246,7 @@ async fn listen(listen: &Listen) -> Result<TcpListener, Error> {
 
 /// Keeps the listen queue from filling up while initial members wait for each other, which would
 /// make this one unreachable.
-async fn close_connections(listener: &TcpListener) -> Infallible {
+async fn close_connections(listener: &TcpListener) -> ! {
     loop {
         if listener.accept().await.is_err() {
             tokio::time::sleep(HELLO_TIMEOUT).await;

@@ -2,7 +2,7 @@
 //! server that another master reaches (see `dm_state::master_routes`). The next leader undoes or
 //! finishes the cutover, as after a crash.
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use dm_config::db::DbConfig;
 use dm_cutover_machine::{
@@ -31,7 +31,7 @@ const RECORD_LIMIT: Duration = Duration::from_secs(1);
 ///
 /// It runs beside the steps, because a step whose packets are dropped by the network does not fail
 /// for minutes.
-pub(super) async fn watch(run: &Run<'_>) -> Infallible {
+pub(super) async fn watch(run: &Run<'_>) -> ! {
     let prober = Prober::new(run.context);
 
     loop {

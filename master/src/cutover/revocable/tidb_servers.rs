@@ -11,7 +11,7 @@
 //! A *record* is a cutover or rollback in the replicated state. Its *files* are named texts in that
 //! record, not files on disk.
 
-use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use dm_cutover::{
     Inventory, Migration, Result,
@@ -141,7 +141,7 @@ pub(in crate::cutover) async fn store_absent(
 }
 
 /// Performs the job of each record for as long as it has one.
-pub(in crate::cutover) async fn watch_all(context: &Context, leading: &LeaderState) -> Infallible {
+pub(in crate::cutover) async fn watch_all(context: &Context, leading: &LeaderState) -> ! {
     let mut watches = FuturesUnordered::new();
     let mut watched = BTreeSet::new();
 

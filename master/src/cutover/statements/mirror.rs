@@ -9,7 +9,7 @@
 //! memory. Only the checklist's item is replicated, because a change of leader would otherwise turn
 //! "Not ready" into "Ready".
 
-use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use dm_cutover::{Migration, checklist, proof::TaskStatus, write_block};
 use dm_cutover_machine::{EventRefusal, Options, plan::Account};
@@ -208,10 +208,7 @@ async fn read_server_info(migration: &Migration) -> dm_cutover::Result<ServerInf
 
 /// Reads the tables and accounts again periodically. This runs concurrently with the orders,
 /// because reading thousands of tables can take longer than a proxy waits for the next order.
-async fn refresh(
-    migration: &Migration,
-    server_info: &watch::Sender<Arc<ServerInfo>>,
-) -> Infallible {
+async fn refresh(migration: &Migration, server_info: &watch::Sender<Arc<ServerInfo>>) -> ! {
     loop {
         sleep(REFRESH_INTERVAL).await;
         match Box::pin(read_server_info(migration)).await {

@@ -22,7 +22,6 @@ use tokio_rustls::{
     TlsConnector,
     rustls::{
         ClientConfig, RootCertStore,
-        crypto::ring,
         pki_types::{CertificateDer, ServerName, pem::PemObject},
     },
 };
@@ -199,7 +198,7 @@ fn tls_connector(ca_path: Option<&str>) -> Result<TlsConnector, Error> {
         return Err(invalid("ssl-ca", "the file has no PEM certificate"));
     }
 
-    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
+    let builder = ClientConfig::builder_with_provider(dm_runtime::tls::crypto_provider());
     let builder =
         builder.with_safe_default_protocol_versions().map_err(|error| invalid("url", error))?;
 

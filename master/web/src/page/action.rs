@@ -2,7 +2,7 @@
 
 use dm_model::human::count;
 use dm_proto::{error_text::Parts, pb};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::repair_plan;
 use crate::{
@@ -166,7 +166,7 @@ pub fn result(frame: &Frame, action: &Action, outcome: &Outcome) -> String {
     )
 }
 
-fn document(frame: &Frame, action: &Action, subtitle: &str, body: Markup) -> String {
+fn document(frame: &Frame, action: &Action, subtitle: &str, body: Html) -> String {
     let label = action.verb.label;
     layout::document(
         frame,
@@ -181,7 +181,7 @@ fn choices(action: &Action) -> impl Iterator<Item = (&'static str, &'static str)
     action.verb.switches.iter().copied().filter(|(_, text)| !text.is_empty())
 }
 
-fn edit_button(action: &Action) -> Markup {
+fn edit_button(action: &Action) -> Html {
     html! {
         @if action.has("statements") || choices(action).next().is_some()
             || action.verb.inputs().next().is_some()
@@ -194,7 +194,7 @@ fn edit_button(action: &Action) -> Markup {
 }
 
 /// Lists what the action applies to: its arguments and options, and the failed statement.
-fn subject(action: &Action, statement: Option<&str>) -> Markup {
+fn subject(action: &Action, statement: Option<&str>) -> Html {
     let label = |name: &str| match name {
         "binlog-pos" => "Position".to_owned(),
         "id" => "Difference".to_owned(),
@@ -226,7 +226,7 @@ fn subject(action: &Action, statement: Option<&str>) -> Markup {
 }
 
 /// The fields that the confirmation of a `plan` of `prepare` adds to its form.
-fn prepare_fields(plan: &pb::PrepareResponse) -> Markup {
+fn prepare_fields(plan: &pb::PrepareResponse) -> Html {
     let secret = |name: &str| html! { input type="password" name=(name) autocomplete="off"; };
     let has_statements = !plan.account_changes.is_empty() || !plan.setting_changes.is_empty();
     html! {
@@ -251,7 +251,7 @@ fn prepare_fields(plan: &pb::PrepareResponse) -> Markup {
     }
 }
 
-fn input(name: &str, value: &str, workers: &[String]) -> Markup {
+fn input(name: &str, value: &str, workers: &[String]) -> Html {
     let (hint, control) = match name {
         "statements" => (
             "DDL with qualified table names, separated by semicolons.",
@@ -276,7 +276,7 @@ fn input(name: &str, value: &str, workers: &[String]) -> Markup {
     form::field(&format::sentence(&name.replace('-', " ")), hint, control)
 }
 
-fn limit_input(name: &str, value: &str) -> Markup {
+fn limit_input(name: &str, value: &str) -> Html {
     let hint = match name {
         "max-threads-running" => "The copy backs off while the source's Threads_running is higher.",
         "max-replica-lag" => "Such as 30s, for the replicas that the task file names.",
@@ -290,7 +290,7 @@ fn limit_input(name: &str, value: &str) -> Markup {
     )
 }
 
-fn details(action: &Action, outcome: &Outcome) -> Markup {
+fn details(action: &Action, outcome: &Outcome) -> Html {
     html! {
         @for error in &outcome.errors { (ui::failure(error)) }
         @if let Some(warning) = &outcome.warning {

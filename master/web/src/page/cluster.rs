@@ -7,7 +7,7 @@ use dm_proto::{
     cluster::Health,
     pb::{self, members::Member},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::{
     action::{Action, verbs},
@@ -164,7 +164,7 @@ fn with_unhealthy(state: &str, members: impl Iterator<Item = Health>) -> String 
     }
 }
 
-pub(super) fn head<const N: usize>(labels: [&str; N]) -> Markup {
+pub(super) fn head<const N: usize>(labels: [&str; N]) -> Html {
     html! {
         thead {
             tr { @for label in labels { th { (label) } } th.state { span.unseen { "Actions" } } }
@@ -172,7 +172,7 @@ pub(super) fn head<const N: usize>(labels: [&str; N]) -> Markup {
     }
 }
 
-fn master(frame: &Frame, master: &pb::MasterInfo, leader: &str) -> Markup {
+fn master(frame: &Frame, master: &pb::MasterInfo, leader: &str) -> Html {
     let (tone, role) = match frame.leaderless_since_ms {
         Some(_) if master.name == frame.master => (Tone::Warn, "No quorum"),
         Some(_) => (Tone::Neutral, "Unknown"),
@@ -211,7 +211,7 @@ fn master(frame: &Frame, master: &pb::MasterInfo, leader: &str) -> Markup {
     }
 }
 
-fn worker(frame: &Frame, worker: &pb::WorkerInfo) -> Markup {
+fn worker(frame: &Frame, worker: &pb::WorkerInfo) -> Html {
     let sources: Vec<&str> = worker.source.split_terminator(',').collect();
     let (tone, state, verb) = match (worker.is_online(), worker.draining) {
         (false, _) => (Tone::Bad, "Offline", &verbs::REMOVE_WORKER),
@@ -239,7 +239,7 @@ fn worker(frame: &Frame, worker: &pb::WorkerInfo) -> Markup {
     }
 }
 
-fn health(health: Health, reason: &str) -> Markup {
+fn health(health: Health, reason: &str) -> Html {
     let (tone, label) = match health {
         Health::Healthy => (Tone::Good, "Healthy"),
         Health::Unhealthy => (Tone::Bad, "Unhealthy"),
@@ -253,7 +253,7 @@ fn health(health: Health, reason: &str) -> Markup {
     }
 }
 
-fn sources(frame: &Frame, members: &Members, status: &pb::QueryStatusListResponse) -> Markup {
+fn sources(frame: &Frame, members: &Members, status: &pb::QueryStatusListResponse) -> Html {
     let listing = Listing::new(&frame.url);
     let all = status.sources.iter().filter_map(|one| Some((one, one.source_status.as_ref()?)));
     let shown: Vec<_> =
@@ -319,7 +319,7 @@ fn sources(frame: &Frame, members: &Members, status: &pb::QueryStatusListRespons
     ui::card("sources", "Sources", listing.search("Search sources"), table)
 }
 
-fn relay_log(relay: &pb::RelayStatus) -> Markup {
+fn relay_log(relay: &pb::RelayStatus) -> Html {
     let error = relay.result.as_ref().and_then(|result| result.errors.first());
     let (tone, state) = match relay.stage() {
         _ if error.is_some() => (Tone::Bad, "Relay log failing"),

@@ -2,7 +2,7 @@
 
 use dm_model::human::plural;
 use dm_proto::{cluster::AuditOutcome, pb};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::{
     format,
@@ -68,7 +68,7 @@ pub(super) fn tone(record: &pb::AuditRecord) -> Tone {
     }
 }
 
-fn row(frame: &Frame, record: &pb::AuditRecord, has_page: &dyn Fn(&str) -> bool) -> Markup {
+fn row(frame: &Frame, record: &pb::AuditRecord, has_page: &dyn Fn(&str) -> bool) -> Html {
     html! {
         tr data-audit=(record.outcome) {
             th.mono scope="row" { (ui::unbroken(&record.command)) }

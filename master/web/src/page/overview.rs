@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 
 use dm_model::human::{self, UNKNOWN, bytes, count, plural};
 use dm_proto::{error_text::Parts, pb};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::{
     format,
@@ -63,7 +63,7 @@ pub fn render(
     layout::document(frame, Kind::Live, &title, body)
 }
 
-fn new_migration(frame: &Frame) -> Markup {
+fn new_migration(frame: &Frame) -> Html {
     html! {
         @if frame.may_migrate && frame.leaderless_since_ms.is_none() {
             a.button.primary href=(Url::new("new")) data-new { "New migration" }
@@ -71,7 +71,7 @@ fn new_migration(frame: &Frame) -> Markup {
     }
 }
 
-fn first_steps(frame: &Frame) -> Markup {
+fn first_steps(frame: &Frame) -> Html {
     let hint = html! {
         p {
             "A task copies tables from MySQL or MariaDB, and keeps the target up to date until \
@@ -84,7 +84,7 @@ fn first_steps(frame: &Frame) -> Markup {
 }
 
 /// The statistics above the list. The first `n_urgent` of `tasks` need attention.
-fn totals(tasks: &[Task], n_urgent: usize, n_urgent_cutovers: usize) -> Markup {
+fn totals(tasks: &[Task], n_urgent: usize, n_urgent_cutovers: usize) -> Html {
     let urgent_note = match n_urgent_cutovers {
         0 => format!("of {}", plural(tasks.len(), "task")),
         _ => format!("including {}", plural(n_urgent_cutovers, "cutover")),
@@ -124,7 +124,7 @@ fn totals(tasks: &[Task], n_urgent: usize, n_urgent_cutovers: usize) -> Markup {
     }
 }
 
-fn attention(frame: &Frame, urgent: &[Task]) -> Markup {
+fn attention(frame: &Frame, urgent: &[Task]) -> Html {
     let more = html! {
         @if urgent.len() > MAX_PROBLEMS {
             a href={ (Url::default().with("show", "Attention")) "#tasks" } {
@@ -165,7 +165,7 @@ fn attention(frame: &Frame, urgent: &[Task]) -> Markup {
     ui::card("attention", "Needs attention", more, items)
 }
 
-fn list(frame: &Frame, tasks: &[Task]) -> Markup {
+fn list(frame: &Frame, tasks: &[Task]) -> Html {
     let listing = Listing::new(&frame.url);
     let (current, filter) =
         FILTERS.into_iter().find(|(name, _)| *name == frame.param("show")).unwrap_or(FILTERS[0]);
@@ -212,7 +212,7 @@ fn list(frame: &Frame, tasks: &[Task]) -> Markup {
     ui::card("tasks", "All tasks", tools, table)
 }
 
-fn row(task: &Task) -> Markup {
+fn row(task: &Task) -> Html {
     // The most urgent subtask represents the task.
     let first = &task.subtasks[0];
     let actor = first.status.actor();

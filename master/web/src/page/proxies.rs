@@ -5,7 +5,7 @@
 
 use dm_model::human::{UNKNOWN, plural};
 use dm_proto::{cluster::ProxyState, pb::ProxyInfo};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::cluster::head;
 use crate::{
@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// Empty without proxies.
-pub(super) fn card(frame: &Frame, proxies: &[ProxyInfo]) -> Markup {
+pub(super) fn card(frame: &Frame, proxies: &[ProxyInfo]) -> Html {
     html! {
         @if !proxies.is_empty() {
             (ui::card(
@@ -33,7 +33,7 @@ pub(super) fn card(frame: &Frame, proxies: &[ProxyInfo]) -> Markup {
     }
 }
 
-fn row(frame: &Frame, proxy: &ProxyInfo) -> Markup {
+fn row(frame: &Frame, proxy: &ProxyInfo) -> Html {
     let (tone, state) = match proxy.state() {
         _ if frame.leaderless_since_ms.is_some() => (Tone::Neutral, "Unknown"),
         Some(ProxyState::Silent) => (Tone::Bad, "Silent"),

@@ -4,7 +4,7 @@
 use dm_cutover_machine::{checklist::Topic, rollback::Method};
 use dm_model::{human::count, shell_word};
 use dm_proto::pb;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::{
     format,
@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// The plan with its findings, and the fields with which a form accepts it.
-pub(super) fn consent(task: &str, checked: &pb::CheckCutoverResponse) -> Markup {
+pub(super) fn consent(task: &str, checked: &pb::CheckCutoverResponse) -> Html {
     let items = checked.checklist.iter().flat_map(|checklist| &checklist.items);
     let data = items.filter(|item| item.name == Topic::Data.name());
 
@@ -47,7 +47,7 @@ pub(super) fn consent(task: &str, checked: &pb::CheckCutoverResponse) -> Markup 
 }
 
 /// The rows, and the field with which a form accepts their loss.
-pub(super) fn loss(loss: &pb::RowLoss) -> Markup {
+pub(super) fn loss(loss: &pb::RowLoss) -> Html {
     html! {
         (ui::notice(Tone::Bad, html! { p data-loss { (loss.warning) } }))
         @if !loss.rows.is_empty() {
@@ -74,7 +74,7 @@ pub(super) fn loss(loss: &pb::RowLoss) -> Markup {
     }
 }
 
-pub(super) fn changes(plan: &pb::RepairPlan) -> Markup {
+pub(super) fn changes(plan: &pb::RepairPlan) -> Html {
     const COUNTS: [&str; 4] = ["Rows", "Inserts", "Updates", "Deletes"];
 
     html! {

@@ -23,7 +23,7 @@ use dm_model::{
     shell_word,
 };
 use dm_proto::{cutover::Moves, pb};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::{
     action::{Action, verbs},
@@ -204,7 +204,7 @@ pub fn render(
     Some(layout::document(frame, Kind::Live, task.name, body))
 }
 
-fn heading(task: &Task, setup: &Setup, buttons: Markup) -> Markup {
+fn heading(task: &Task, setup: &Setup, buttons: Html) -> Html {
     let from = name_of(setup.servers.sources.values(), &first_of(1, setup.sources.keys()));
     let to = name_of(&setup.servers.target, &setup.target);
 
@@ -226,7 +226,7 @@ fn heading(task: &Task, setup: &Setup, buttons: Markup) -> Markup {
     )
 }
 
-fn buttons(frame: &Frame, task: &Task) -> Markup {
+fn buttons(frame: &Frame, task: &Task) -> Html {
     let button = |verb| ui::button(frame, &Action::on_task(verb, task.name));
     html! {
         @if task.is_paused() {
@@ -246,7 +246,7 @@ fn buttons(frame: &Frame, task: &Task) -> Markup {
     }
 }
 
-fn tabs(task: &Task, setup: &Setup, current: &str) -> Markup {
+fn tabs(task: &Task, setup: &Setup, current: &str) -> Html {
     let groups =
         task.subtasks.iter().filter_map(Subtask::sync).flat_map(|it| &it.unresolved_groups);
     let n_locks = groups.map(|it| &it.target).collect::<BTreeSet<_>>().len() as u64;

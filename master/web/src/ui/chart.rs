@@ -3,7 +3,7 @@
 
 use dm_model::human::{self, count};
 use dm_proto::pb;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::Tone;
 use crate::format;
@@ -115,7 +115,7 @@ impl Chart {
         Self { measure, start_ms, step_ms, points }
     }
 
-    pub(crate) fn render(&self, title: &str, events: &[Event]) -> Markup {
+    pub(crate) fn render(&self, title: &str, events: &[Event]) -> Html {
         let peak = self.points.iter().filter_map(|(_, value)| *value).max();
         let top = self.measure.ceiling(peak.unwrap_or(0));
         let summary = peak
@@ -163,7 +163,7 @@ impl Chart {
     }
 
     /// One line, and the area below it, for each sequence of points without a gap.
-    fn curves(&self, top: i64) -> Markup {
+    fn curves(&self, top: i64) -> Html {
         let point = |(step, value): &(i64, Option<i64>)| {
             value.map(|value| format!(" {step},{:.1}", 100.0 - value as f64 * 100.0 / top as f64))
         };

@@ -1,7 +1,7 @@
 //! Search, sorting and paging of a long list, by the query parameters `q`, `sort` and `page`.
 
 use dm_model::human::count;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::form;
 use crate::url::Url;
@@ -41,7 +41,7 @@ impl<'a> Listing<'a> {
     }
 
     /// The search box.
-    pub fn search(&self, label: &str) -> Markup {
+    pub fn search(&self, label: &str) -> Html {
         html! {
             form.search role="search" action=(Url::new(&self.url.page)) {
                 (form::hidden(
@@ -59,7 +59,7 @@ impl<'a> Listing<'a> {
 
     /// The header of a numeric column, which sorts by `key` in descending order or restores the
     /// default order.
-    pub fn sort_header(&self, label: &str, key: &str) -> Markup {
+    pub fn sort_header(&self, label: &str, key: &str) -> Html {
         let is_active = self.url.params.get("sort") == key;
         html! {
             th.num aria-sort=[is_active.then_some("descending")] {
@@ -74,7 +74,7 @@ impl<'a> Listing<'a> {
     }
 
     /// The links to the neighbouring pages, or a note if nothing matches.
-    pub fn pager(&self, n_items: usize) -> Markup {
+    pub fn pager(&self, n_items: usize) -> Html {
         let offset = self.offset(n_items);
         let page = offset / PAGE_SIZE + 1;
         let end = n_items.min(offset + PAGE_SIZE);

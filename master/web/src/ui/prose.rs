@@ -1,6 +1,6 @@
 //! Messages of the API, which quote names and commands with backticks.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::format;
 
@@ -9,7 +9,7 @@ const MAX_QUOTES: usize = 64;
 
 /// A message with its backticked parts as code. Backticks remain only where the text must stay
 /// exact: in a quoted shell word, and in a final `: ALTER TABLE …;`.
-pub fn prose(text: &str) -> Markup {
+pub fn prose(text: &str) -> Html {
     if text.ends_with(';')
         && let Some((lead, rest)) = text.split_once(": ALTER TABLE ")
     {

@@ -9,7 +9,7 @@ use dm_model::{
     Product,
     privilege::{Databases, Duty, Grants, Platform},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{Job, Step, Wizard, default_button, refusal};
 use crate::{
@@ -31,7 +31,7 @@ const TLS_MODES: [(&str, &str); 5] = [
     ("VERIFY_IDENTITY", "Required, verify the CA and the host name"),
 ];
 
-pub(super) fn render(wizard: &Wizard) -> Markup {
+pub(super) fn render(wizard: &Wizard) -> Html {
     let sources = &wizard.draft.sources;
     html! {
         form.stack method="post" action=(wizard.url(Step::Connect)) {
@@ -88,7 +88,7 @@ fn read(form: &Params, prefix: &str) -> Login {
     login
 }
 
-fn server(wizard: &Wizard, idx: usize, login: &Login) -> Markup {
+fn server(wizard: &Wizard, idx: usize, login: &Login) -> Html {
     let n_sources = wizard.draft.sources.len();
     let connection = wizard.connections.get(idx);
     let id = prefix(idx, n_sources);
@@ -162,7 +162,7 @@ fn server(wizard: &Wizard, idx: usize, login: &Login) -> Markup {
     ui::card(&id, &title, tools, body)
 }
 
-fn source_grants() -> Markup {
+fn source_grants() -> Html {
     let duties = [Duty::to_copy(ASSUMED).as_slice(), Duty::REPLICATE].concat();
     let mut lines = Grants::none(ASSUMED).statements_for(&duties, &Databases::all());
     let listing = [Duty::ReadTriggers, Duty::ReadEvents];
@@ -180,7 +180,7 @@ fn source_grants() -> Markup {
 }
 
 /// Writing to `*.*` would include the grant tables.
-fn target_grants() -> Markup {
+fn target_grants() -> Html {
     let databases = Databases::named(["mydb"]).with_meta_schema(META_SCHEMA);
     let duties = [Duty::APPLY, &[Duty::TryTables]].concat();
     html! {
@@ -194,7 +194,7 @@ fn target_grants() -> Markup {
 }
 
 /// The statements that only one product needs, and that the others would refuse.
-fn product_grants(product: &str, platform: Platform, duties: &[Duty]) -> Markup {
+fn product_grants(product: &str, platform: Platform, duties: &[Duty]) -> Html {
     let lines = Grants::none(platform).statements_for(duties, &Databases::default());
     html! {
         div data-product=(product) {
@@ -204,7 +204,7 @@ fn product_grants(product: &str, platform: Platform, duties: &[Duty]) -> Markup 
     }
 }
 
-fn tls(id: &str, login: &Login) -> Markup {
+fn tls(id: &str, login: &Login) -> Html {
     let pem = |name: &str, text: &str, placeholder: Option<&str>| {
         // A file may contain a certificate together with its key.
         let text = if text.contains("PRIVATE KEY") { "" } else { text };

@@ -12,7 +12,7 @@ use dm_model::{
     shell_word,
 };
 use dm_proto::error_text;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{Step, Wizard, total};
 use crate::{
@@ -75,7 +75,7 @@ impl Finding {
         Self { severity: Severity::Error, code: error.err_code, text, fix: error.workaround }
     }
 
-    fn render(&self) -> Markup {
+    fn render(&self) -> Html {
         let (tone, severity) = match self.severity {
             Severity::Error => (Tone::Bad, "Error"),
             Severity::Warning => (Tone::Warn, "Warning"),
@@ -143,7 +143,7 @@ impl Review {
         })
     }
 
-    pub(super) fn render(&self, wizard: &Wizard, url: &Url) -> Markup {
+    pub(super) fn render(&self, wizard: &Wizard, url: &Url) -> Html {
         let n_with = |severity: Severity| {
             self.findings.iter().filter(|finding| finding.severity == severity).count()
         };
@@ -211,7 +211,7 @@ impl Review {
         }
     }
 
-    pub(super) fn render_started(&self) -> Markup {
+    pub(super) fn render_started(&self) -> Html {
         let note = |text: &str| html! { span.muted { (text) } };
         html! {
             (ui::notice(
@@ -243,7 +243,7 @@ impl Review {
         }
     }
 
-    fn routes(&self, url: &Url) -> Markup {
+    fn routes(&self, url: &Url) -> Html {
         let listing = Listing::new(url);
 
         // Tables that keep their names would push the Start button off the screen.

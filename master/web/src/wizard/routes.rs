@@ -1,7 +1,7 @@
 //! The third step: merges, the target database, and the task's name and mode.
 
 use dm_model::human::plural;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{Job, Step, Wizard, default_button};
 use crate::{
@@ -14,7 +14,7 @@ use crate::{
 
 const SHARD_COLUMN: &str = "shard";
 
-pub(super) fn render(wizard: &Wizard) -> Markup {
+pub(super) fn render(wizard: &Wizard) -> Html {
     let draft = &wizard.draft;
     let proposals = wizard.draft.proposals();
     let shard_column = draft.shard_column.as_deref().unwrap_or(SHARD_COLUMN);

@@ -12,7 +12,7 @@ use dm_model::{
     TableName,
     human::{bytes, count, plural},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{Step, Wizard, total};
 use crate::{
@@ -30,7 +30,7 @@ struct Item<'a> {
     n_selected: usize,
 }
 
-pub(super) fn render(draft: &Draft, url: &Url) -> Markup {
+pub(super) fn render(draft: &Draft, url: &Url) -> Html {
     let listing = Listing::new(url);
     let items = items(draft, url);
     let database = url.params.get("db");
@@ -169,7 +169,7 @@ fn items<'a>(draft: &'a Draft, url: &Url) -> Vec<Item<'a>> {
     items
 }
 
-fn row(draft: &Draft, item: &Item<'_>, database: &str) -> Markup {
+fn row(draft: &Draft, item: &Item<'_>, database: &str) -> Html {
     let sum =
         |of: fn(&Table) -> u64| item.tables.iter().copied().map(of).fold(0, u64::saturating_add);
     let n_rows = sum(|it| it.n_rows);
@@ -227,7 +227,7 @@ fn row(draft: &Draft, item: &Item<'_>, database: &str) -> Markup {
     }
 }
 
-fn pager(offset: usize, n_items: usize) -> Markup {
+fn pager(offset: usize, n_items: usize) -> Html {
     let page = offset / PAGE_SIZE + 1;
     let end = n_items.min(offset + PAGE_SIZE);
     html! {

@@ -41,7 +41,9 @@ pub(crate) fn self_signed() -> Result<Arc<ServerConfig>> {
     let signed = rcgen::generate_simple_self_signed(["dm-proxy".to_owned()]).map_err(Error::key)?;
     let key = PrivatePkcs8KeyDer::from(signed.signing_key.serialize_der());
 
-    ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    #[expect(deprecated, reason = "ring, as in `dm_runtime::tls::crypto_provider`")]
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .and_then(|builder| {
             builder.with_no_client_auth().with_single_cert(vec![signed.cert.into()], key.into())

@@ -1,6 +1,6 @@
 //! Random tables that reference each other, and random statements on them.
 
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 
 pub(super) const N_TABLES: usize = 5;
 const STRING: &str = "VARCHAR(20)";

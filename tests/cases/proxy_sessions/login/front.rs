@@ -81,7 +81,8 @@ impl Certificates {
         let chain = vec![CertificateDer::from_pem_file(&self.signed.cert)?];
         let key = PrivateKeyDer::from_pem_file(&self.signed.key)?;
         Ok(Arc::new(
-            ClientConfig::builder()
+            ClientConfig::builder_with_provider(dm_runtime::tls::crypto_provider())
+                .with_safe_default_protocol_versions()?
                 .with_root_certificates(roots)
                 .with_client_auth_cert(chain, key)?,
         ))

@@ -4,7 +4,7 @@
 //! servers decide whether it is valid. The first letter of a column's name says which types and
 //! values it can have, and every name has a number that is unique in its database.
 
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 use super::catalog::{Catalog, Kind};
 

@@ -1,7 +1,7 @@
 //! Every column type with its attributes, and values that use all of its digits.
 
 use dm_tests::{ServerKind, Version};
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 
 use crate::differential::column::{self, COLLATIONS, Class, INTEGERS, Type};
 

@@ -2,7 +2,7 @@
 //! the shards' definitions agree and their keys do not collide.
 
 use rand::{
-    Rng, SeedableRng,
+    RngExt, SeedableRng,
     rngs::StdRng,
     seq::{IndexedRandom, SliceRandom},
 };

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result};
 use mysql_async::{Conn, Error, prelude::Queryable};
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 use super::{
     application::{Application, Section},

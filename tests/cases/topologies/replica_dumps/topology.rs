@@ -3,7 +3,7 @@
 
 use anyhow::{Result, ensure};
 use dm_tests::{Pair, Server, ServerKind, ServerOptions, Version, pair::end_of_log};
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 
 /// What has happened to the dumped replica.
 #[derive(Debug, Default)]

@@ -35,7 +35,7 @@ pub struct RowChange {
     pub transaction: u64,
     pub(crate) mapping: Arc<Mapping>,
     pub(crate) edit: Edit,
-    pub(crate) keys: SmallVec<[u64; 2]>,
+    pub(crate) keys: SmallVec<u64, 2>,
     pub(crate) children: Option<Box<Children>>,
     /// Set during the full copy if the source must be asked whether the images are applied.
     pub(crate) undecided: Option<Box<Undecided>>,
@@ -66,7 +66,7 @@ impl Mapping {
             transaction: 0,
             mapping: Arc::clone(self),
             edit,
-            keys: SmallVec::from_slice(&keys),
+            keys: SmallVec::from(&keys[..]),
             children: None,
             undecided: None,
             shard_ownership: None,

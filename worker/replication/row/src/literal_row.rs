@@ -16,7 +16,7 @@ pub struct LiteralRow {
     text: Vec<u8>,
     /// The offset in `text` at which each literal ends. Keys and narrow rows need no allocation for
     /// it.
-    ends: SmallVec<[u32; 4]>,
+    ends: SmallVec<u32, 4>,
 }
 
 impl LiteralRow {

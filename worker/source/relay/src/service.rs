@@ -4,7 +4,7 @@
 //! The *catalog* is the in-memory list of the stored subdirectories and files. Readers use it, and
 //! wait for the writer while `heard_at` shows that it is connected.
 
-use std::{convert::Infallible, future::pending, sync::Arc, time::Duration};
+use std::{future::pending, sync::Arc, time::Duration};
 
 use dm_model::{
     ExponentialBackoff, Location,
@@ -75,7 +75,7 @@ async fn close(shared: &Shared) {
     }
 }
 
-async fn keep_writing(shared: &Shared, settings: &Arc<Settings>) -> Infallible {
+async fn keep_writing(shared: &Shared, settings: &Arc<Settings>) -> ! {
     let mut backoff = BACKOFF;
     let mut store = None;
     shared.update(|state| state.error = None);
@@ -121,7 +121,7 @@ async fn attempt(
     shared: &Shared,
     settings: &Arc<Settings>,
     store: &mut Option<Store>,
-) -> Result<Infallible> {
+) -> Result<!> {
     let store = match store {
         Some(store) => store,
         None => store.insert(load(shared, settings).await?),
@@ -162,9 +162,9 @@ fn count(shared: &Shared, error: &Error) {
     };
 }
 
-async fn keep_purging(shared: &Shared, settings: &Settings) -> Infallible {
+async fn keep_purging(shared: &Shared, settings: &Settings) -> ! {
     let Ok(seconds @ 1..) = u64::try_from(settings.source.purge.interval_s) else {
-        return pending().await;
+        pending().await
     };
     loop {
         sleep(Duration::from_secs(seconds)).await;
@@ -174,7 +174,7 @@ async fn keep_purging(shared: &Shared, settings: &Settings) -> Infallible {
     }
 }
 
-async fn keep_polling(shared: &Shared, settings: &Settings) -> Infallible {
+async fn keep_polling(shared: &Shared, settings: &Settings) -> ! {
     loop {
         let Err(error) = poll(shared, settings).await;
         shared.update(|state| state.source_end = Location::default());
@@ -183,7 +183,7 @@ async fn keep_polling(shared: &Shared, settings: &Settings) -> Infallible {
 }
 
 /// Refreshes the parts of the status that the writer does not know.
-async fn poll(shared: &Shared, settings: &Settings) -> dm_mysql::Result<Infallible> {
+async fn poll(shared: &Shared, settings: &Settings) -> dm_mysql::Result<!> {
     let silent = |_| dm_mysql::Error::Timeout { seconds: SILENCE.as_secs() };
     let mut conn = Connector::new(&settings.db, Purpose::Check).connect().await?;
     let facts = timeout(SILENCE, facts(&mut conn)).await.map_err(silent)??;

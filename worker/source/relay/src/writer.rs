@@ -11,10 +11,7 @@
 mod batching;
 mod start;
 
-use std::{
-    convert::Infallible,
-    time::{Instant, SystemTime},
-};
+use std::time::{Instant, SystemTime};
 
 use tokio::{sync::watch, time::timeout};
 use tracing::info;
@@ -37,7 +34,7 @@ const FLUSH_BYTES: usize = 4 << 20;
 const MAX_TAIL_BYTES: usize = 16 << 20;
 
 /// Runs until it fails or is dropped. The caller should [`flush`] afterwards.
-pub(crate) async fn run(shared: &Shared, settings: &Settings, store: &Store) -> Result<Infallible> {
+pub(crate) async fn run(shared: &Shared, settings: &Settings, store: &Store) -> Result<!> {
     let upstream = Upstream::inspect(&settings.db).await?;
     let tracker = Box::pin(start::find(shared, settings, store, &upstream)).await?;
     let pull = upstream.pull(&tracker.end().position).await?;
@@ -55,7 +52,7 @@ async fn receive(
     mut pull: BinlogDump,
     mut tracker: Tracker,
     tail_bytes: &watch::Sender<usize>,
-) -> Result<Infallible> {
+) -> Result<!> {
     let mut size = tail_bytes.subscribe();
     let mut batching = Batching::new();
     loop {
@@ -110,7 +107,7 @@ async fn keep_flushing(
     shared: &Shared,
     store: &Store,
     tail_bytes: &watch::Sender<usize>,
-) -> Result<Infallible> {
+) -> Result<!> {
     let mut size = tail_bytes.subscribe();
     loop {
         drop(timeout(store.flush_interval(), size.wait_for(|size| *size >= FLUSH_BYTES)).await);

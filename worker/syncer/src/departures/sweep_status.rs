@@ -4,7 +4,7 @@
 //! A sweep is shown as *refused* if DM keeps the rows (`State::Kept`) although the task file or an
 //! operator's consent asks to delete them.
 
-use std::{collections::BTreeMap, convert::Infallible, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use dm_config::{SubtaskConfig, task::DepartedShards};
 use dm_fence::departure::{Departure, State, StoredDeparture};
@@ -34,7 +34,7 @@ pub(crate) fn add(cell: &StatusCell, departure: &Departure) {
 }
 
 /// Keeps the status current until the future is dropped.
-pub async fn show_sweeps(ownership: &Ownership) -> Infallible {
+pub async fn show_sweeps(ownership: &Ownership) -> ! {
     let cell = &ownership.context.cell;
     let mut departed = cell.departed().subscribe();
     // While a sweep is pending or a read has failed, the target is polled. Otherwise the loop waits

@@ -8,7 +8,7 @@
 //! Each progress row needs a transaction of its own. So the decision is stored first, as `pending`,
 //! and the next start completes an interrupted adjustment, on whichever server.
 
-use std::{convert::Infallible, future::pending, time::Duration};
+use std::{future::pending, time::Duration};
 
 use dm_feed::log_end::LogEnd;
 use dm_fence::{
@@ -141,9 +141,9 @@ pub(super) async fn adjust(
 /// Records a promotion or demotion of the source while the subtask runs. A shared poll already
 /// lists the source's replication channels, but does not say which server has answered. So a change
 /// in it only triggers a query of our own.
-pub(crate) async fn watch_role(ownership: &Ownership) -> Infallible {
+pub(crate) async fn watch_role(ownership: &Ownership) -> ! {
     if ownership.source.flavor != Flavor::MySql || !ownership.config.enable_gtid {
-        return pending().await;
+        pending::<!>().await
     }
 
     let mut polls = LogEnd::follow(&ownership.source);

@@ -45,8 +45,7 @@ type Security = BTreeMap<String, Spanned<Value>>;
 /// The files under `security` of `from` and `target-database`. One whose content is given beside
 /// its path is not needed.
 pub fn find(text: &str) -> Vec<TlsFile> {
-    let options = serde_saphyr::options! { with_snippet: false };
-    let Ok(sections) = serde_saphyr::from_str_with_options::<DbSections>(text, options) else {
+    let Ok(sections) = crate::yaml::parse::<DbSections>(text) else {
         return Vec::new();
     };
 

@@ -59,8 +59,10 @@ pub fn split(statement: &Statement, default_schema: &str) -> Result<Vec<Piece>, 
         }
         Body::RenameTable { if_exists } => split
             .names
-            .chunks_exact(2)
-            .map(|pair| format!("RENAME TABLE {}{} TO {}", guard(*if_exists), pair[0], pair[1]))
+            .as_chunks()
+            .0
+            .iter()
+            .map(|[from, to]| format!("RENAME TABLE {}{from} TO {to}", guard(*if_exists)))
             .collect(),
         Body::TruncateTable => {
             split.names.iter().map(|name| format!("TRUNCATE TABLE {name}")).collect()

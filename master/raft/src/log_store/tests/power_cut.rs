@@ -4,7 +4,7 @@
 use std::{fs, ops::Range, path::PathBuf};
 
 use dm_model::error::Coded;
-use rand::{RngCore, SeedableRng, rngs::StdRng};
+use rand::{Rng, SeedableRng, rngs::StdRng};
 
 use super::{
     damage::{copy, files},

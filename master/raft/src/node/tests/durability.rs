@@ -102,7 +102,7 @@ async fn a_state_that_differs_ends_its_master_and_only_that_one() {
     wrong.shared.applied.replace(&meta, State::from_parts(parts).unwrap());
 
     let writing = async {
-        for n in 0.. {
+        for n in 0..u64::MAX {
             // whoever leads now; the wrong master may lead until it ends
             let _ = cluster.leader().await.propose(put("n", &n.to_string())).await;
         }

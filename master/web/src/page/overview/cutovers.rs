@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use dm_model::human::{UNKNOWN, millis, plural};
 use dm_proto::{cutover::Moves, pb};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::{
     frame::Frame,
@@ -30,7 +30,7 @@ pub(super) fn select<'a>(all: &'a [pb::CutoverStatus], tasks: &[Task]) -> Vec<Cu
     listed
 }
 
-pub(super) fn render(frame: &Frame, cutovers: &[Cutover]) -> Markup {
+pub(super) fn render(frame: &Frame, cutovers: &[Cutover]) -> Html {
     let (open, folded) = cutovers.split_at(cutovers.len().min(N_OPEN));
     let body = html! {
         (table(frame, open))
@@ -44,7 +44,7 @@ pub(super) fn render(frame: &Frame, cutovers: &[Cutover]) -> Markup {
     html! { @if !cutovers.is_empty() { (ui::card("cutovers", "Cutovers", "", body)) } }
 }
 
-fn table(frame: &Frame, cutovers: &[Cutover]) -> Markup {
+fn table(frame: &Frame, cutovers: &[Cutover]) -> Html {
     html! {
         table.cutovers {
             thead {

@@ -12,7 +12,7 @@ use dm_proto::{
     cutover::{CutoverState, Direction, Moves},
     pb,
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{Setup, TaskHistory, proxy, stages};
 use crate::{
@@ -56,7 +56,7 @@ pub(super) fn render(
     setup: &Setup,
     history: &TaskHistory,
     details: &Details,
-) -> Markup {
+) -> Html {
     let moves = history.moves();
     if let Some(current) = moves.current().map(Cutover).filter(|it| fills_tab(*it)) {
         return record(frame, current, moves, details);
@@ -123,7 +123,7 @@ pub(super) fn render_stopped(
 /// The tab for a cutover that has begun: its state, steps, rollback, report and checklist. The
 /// other one of `moves` stands above it: an attempt that has ended, or the late writes of the
 /// cutover that a running attempt wants to take back.
-fn record(frame: &Frame, cutover: Cutover, moves: Moves, details: &Details) -> Markup {
+fn record(frame: &Frame, cutover: Cutover, moves: Moves, details: &Details) -> Html {
     let is_other = |other: &Cutover| other.0.id != cutover.0.id;
     let attempt = moves.attempt.map(Cutover).filter(is_other);
     let decided = moves.decided.map(Cutover).filter(is_other);

@@ -5,7 +5,7 @@ use dm_proto::{
     pb,
     validation::{DifferenceKind, DifferenceState, Mode},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{Setup, stages::compared_tables};
 use crate::{
@@ -25,7 +25,7 @@ pub(super) fn render(
     task: &Task,
     setup: &Setup,
     rows: Option<&Fetched<pb::GetValidationErrorResponse>>,
-) -> Markup {
+) -> Html {
     let validators = || task.subtasks.iter().map(|subtask| subtask.status.validation.as_ref());
     let is_continuous = validators().all(|validator| {
         validator.is_some_and(|status| {
@@ -95,7 +95,7 @@ pub(super) fn render(
     }
 }
 
-fn list(frame: &Frame, task: &Task, response: &pb::GetValidationErrorResponse) -> Markup {
+fn list(frame: &Frame, task: &Task, response: &pb::GetValidationErrorResponse) -> Html {
     if response.error.is_empty() {
         return html! {
             div.card {
@@ -149,7 +149,7 @@ fn list(frame: &Frame, task: &Task, response: &pb::GetValidationErrorResponse) -
     ui::card("differences", "Rows", tools, table)
 }
 
-fn row(frame: &Frame, task: &Task, row: &pb::ValidationError) -> Markup {
+fn row(frame: &Frame, task: &Task, row: &pb::ValidationError) -> Html {
     let button = |verb| {
         ui::button(
             frame,
@@ -191,7 +191,7 @@ fn row(frame: &Frame, task: &Task, row: &pb::ValidationError) -> Markup {
 }
 
 /// The columns that differ, or all columns of a missing or extra row.
-fn values(row: &pb::ValidationError) -> Markup {
+fn values(row: &pb::ValidationError) -> Html {
     let sides = [&row.src_data, &row.dst_data]
         .map(|it| serde_json::from_str::<Vec<Option<String>>>(it).unwrap_or_default());
 

@@ -6,7 +6,7 @@
 
 use dm_model::human::{self, count, plural};
 use dm_proto::{pb, statements::StatementCheckState};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{Setup, proxy, statements::groups};
 use crate::{
@@ -22,7 +22,7 @@ pub(super) fn render(
     task: &str,
     setup: &Setup,
     report: Option<&pb::MirrorReport>,
-) -> Markup {
+) -> Html {
     html! {
         (verdict(frame, task, setup, report))
         (proxy::introduction(task, setup))
@@ -64,7 +64,7 @@ pub(super) fn appearance(report: &pb::MirrorReport) -> (Tone, &'static str, &'st
     }
 }
 
-fn verdict(frame: &Frame, task: &str, setup: &Setup, report: Option<&pb::MirrorReport>) -> Markup {
+fn verdict(frame: &Frame, task: &str, setup: &Setup, report: Option<&pb::MirrorReport>) -> Html {
     let (tone, state, title) = report.map_or(
         (Tone::Neutral, "Not checked", "Will the application work, and be fast enough?"),
         appearance,
@@ -109,7 +109,7 @@ fn verdict(frame: &Frame, task: &str, setup: &Setup, report: Option<&pb::MirrorR
 }
 
 /// Two bars for each query: the total time of the same calls in the source and in the target.
-fn chart(report: &pb::MirrorReport) -> Markup {
+fn chart(report: &pb::MirrorReport) -> Html {
     let ranked = (1_usize..).zip(&report.digests);
     let timed = ranked.filter_map(|(rank, digest)| {
         Some((
@@ -149,7 +149,7 @@ fn chart(report: &pb::MirrorReport) -> Markup {
     ui::card("added-time", "Total time of the same calls", "", body)
 }
 
-fn ranking(report: &pb::MirrorReport) -> Markup {
+fn ranking(report: &pb::MirrorReport) -> Html {
     let shown = report.notable_digests();
     let latency = |label: &str, side: &Option<pb::MirroredSide>| {
         html! {
@@ -198,7 +198,7 @@ fn ranking(report: &pb::MirrorReport) -> Markup {
     html! { @if !shown.is_empty() { (ui::card("digests", "Digests by added time", share, body)) } }
 }
 
-fn plans(report: &pb::MirrorReport) -> Markup {
+fn plans(report: &pb::MirrorReport) -> Html {
     let worst = report.worst_digests();
     let body = html! {
         div.pad.stack {

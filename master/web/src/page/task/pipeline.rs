@@ -7,7 +7,7 @@ use dm_model::{
     shell_word,
 };
 use dm_proto::insight::Component;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{Setup, TaskHistory, name_of};
 use crate::{
@@ -19,7 +19,7 @@ use crate::{
 /// With more sources, the panel gets a search box.
 const FEW_SOURCES: usize = 8;
 
-pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, history: &TaskHistory) -> Markup {
+pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, history: &TaskHistory) -> Html {
     let listing = Listing::new(&frame.url);
     let shown: Vec<_> =
         task.subtasks.iter().filter(|it| listing.matches([it.source.source.as_str()])).collect();
@@ -37,7 +37,7 @@ pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, history: &TaskHi
     ui::card("pipeline", "Pipeline", tools, body)
 }
 
-fn pipeline(subtask: &Subtask, setup: &Setup, history: &TaskHistory) -> Markup {
+fn pipeline(subtask: &Subtask, setup: &Setup, history: &TaskHistory) -> Html {
     let source = &subtask.source.source;
     let sync = subtask.sync();
     let explanation = subtask.status.explanation.clone().unwrap_or_default();
@@ -69,7 +69,7 @@ fn pipeline(subtask: &Subtask, setup: &Setup, history: &TaskHistory) -> Markup {
 
     let active_appliers = if subtask.is_paused() { None } else { appliers };
 
-    let node = |component: Component, name: &str, detail: Markup| {
+    let node = |component: Component, name: &str, detail: Html| {
         let is_bottleneck = bottleneck == Some(component);
         let component = component.as_str();
         html! {

@@ -1,13 +1,13 @@
 //! How to start dm-proxy for a task that has none, on the tabs Mirror and Cutover.
 
 use dm_model::shell_word;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::Setup;
 use crate::ui;
 
 /// Empty if the task has a proxy, or cannot have one.
-pub(super) fn introduction(task: &str, setup: &Setup) -> Markup {
+pub(super) fn introduction(task: &str, setup: &Setup) -> Html {
     let masters = shell_word(&setup.master_addrs);
     let task = shell_word(task);
     let body = html! {

@@ -1,11 +1,11 @@
 //! The task's reference tables, each with the shard from which it is migrated.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::Setup;
 use crate::ui;
 
-pub(super) fn render(setup: &Setup) -> Markup {
+pub(super) fn render(setup: &Setup) -> Html {
     if setup.reference_tables.is_empty() {
         return html! {};
     }

@@ -4,7 +4,7 @@
 
 use dm_model::human::{self, count, plural};
 use dm_proto::{pb, progress::ShardDdlState};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::{
     action::Action,
@@ -16,7 +16,7 @@ use crate::{
 type Row<'a> = (&'a pb::ShardGrid, &'a pb::ShardGridRow);
 
 /// The shards of all locks are paged as one list. In each lock, the awaited ones come first.
-pub(super) fn render(frame: &Frame, locks: &[pb::DdlLock], grids: &[pb::ShardGrid]) -> Markup {
+pub(super) fn render(frame: &Frame, locks: &[pb::DdlLock], grids: &[pb::ShardGrid]) -> Html {
     if grids.is_empty() {
         let hint = "When a shard runs a DDL, this page shows which shards have followed and \
                     which are awaited.";
@@ -48,7 +48,7 @@ pub(super) fn render(frame: &Frame, locks: &[pb::DdlLock], grids: &[pb::ShardGri
     }
 }
 
-fn grid(frame: &Frame, lock: &pb::DdlLock, rows: &[Row]) -> Markup {
+fn grid(frame: &Frame, lock: &pb::DdlLock, rows: &[Row]) -> Html {
     let grid = rows[0].0;
     let unlock = Action::parse(&lock.command).map(|action| action.with("task", &lock.task));
     let has_run = |cell: &&pb::ShardGridCell| {
@@ -116,7 +116,7 @@ fn grid(frame: &Frame, lock: &pb::DdlLock, rows: &[Row]) -> Markup {
     }
 }
 
-fn rename_back(frame: &Frame, task: &str, reversal: &pb::DdlReversal) -> Markup {
+fn rename_back(frame: &Frame, task: &str, reversal: &pb::DdlReversal) -> Html {
     html! {
         div.pad.stack data-reversal {
             @for source in &reversal.sources {
@@ -145,7 +145,7 @@ fn rename_back(frame: &Frame, task: &str, reversal: &pb::DdlReversal) -> Markup 
     }
 }
 
-fn row(frame: &Frame, lock: &pb::DdlLock, row: &pb::ShardGridRow) -> Markup {
+fn row(frame: &Frame, lock: &pb::DdlLock, row: &pb::ShardGridRow) -> Html {
     let progress = lock.missing.iter().find(|it| it.source == row.source);
     html! {
         tr data-shard={ (row.source) "-" (row.table) } {

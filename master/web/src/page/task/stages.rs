@@ -14,7 +14,7 @@ use dm_proto::{
     cutover::Direction,
     pb::{self, Stage, UnitType},
 };
-use maud::{Markup, Render, html};
+use maud::{Html, ToHtml, html};
 
 use super::{Setup, TaskHistory, mirror};
 use crate::{
@@ -33,7 +33,7 @@ use crate::{
 };
 
 /// A task that does not replicate has no cutover, so its bar has only the phases of its copy.
-pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, history: &TaskHistory) -> Markup {
+pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, history: &TaskHistory) -> Html {
     if !setup.replicates {
         return ui::steps(&phases(task, setup));
     }
@@ -69,7 +69,7 @@ pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, history: &TaskHi
 }
 
 /// The bar of a task that no longer runs. The cards below it have the buttons that still apply.
-pub(super) fn render_stopped(history: &TaskHistory, last: Cutover) -> Markup {
+pub(super) fn render_stopped(history: &TaskHistory, last: Cutover) -> Html {
     // The task is gone, so its cutover's checklist is the evidence.
     let forward = history.cutovers.iter().find(|it| it.state().direction() == Direction::Forward);
     let checklist = forward.and_then(|cutover| cutover.checklist.as_ref());
@@ -127,7 +127,7 @@ impl Bar<'_> {
     }
 
     /// The sentence above the bar that says which server is the primary.
-    fn application(&self) -> Markup {
+    fn application(&self) -> Html {
         let moved = self.last.filter(|last| last.is_on_target() || last.is_running());
         let source = || Some(("Source", first_of(1, self.setup.sources.values())));
         let Some((side, address)) = moved.map_or_else(source, Cutover::primary) else {
@@ -167,7 +167,7 @@ impl Bar<'_> {
         }
     }
 
-    fn migrate(&self) -> (Step, Markup) {
+    fn migrate(&self) -> (Step, Html) {
         let phases = phases(self.task, self.setup);
         let tones = phases.iter().filter_map(|(_, step, _)| match step {
             Step::Current(tone) => Some(*tone),
@@ -188,7 +188,7 @@ impl Bar<'_> {
         (tones.min().map_or(Step::Done, Step::Current), body(note, button, &command))
     }
 
-    fn prepare(&self) -> (Step, Markup) {
+    fn prepare(&self) -> (Step, Html) {
         let (step, note) = if self.is_on_target() {
             (
                 Step::Pending,
@@ -207,7 +207,7 @@ impl Bar<'_> {
         (step, self.offer(note, &Action::on_task(&PREPARE, self.subject)))
     }
 
-    fn mirror(&self) -> (Step, Markup) {
+    fn mirror(&self) -> (Step, Html) {
         let action = Action::on_task(&MIRROR, self.subject);
         if self.is_on_target() {
             return (
@@ -247,7 +247,7 @@ impl Bar<'_> {
         (step, self.link(note, ("mirror", "Show the report"), &action))
     }
 
-    fn cutover(&self) -> (Step, Markup) {
+    fn cutover(&self) -> (Step, Html) {
         if let Some(last) = self.last
             && last.is_running()
             && last.state().direction() == Direction::Forward
@@ -269,7 +269,7 @@ impl Bar<'_> {
         (step, self.offer(note, &Action::on_task(&DRY_RUN, self.subject)))
     }
 
-    fn rollback(&self) -> (Step, Markup) {
+    fn rollback(&self) -> (Step, Html) {
         let verb = if self.setup.merges_shards { &DISCARD } else { &ROLLBACK };
         match self.last {
             Some(last) if last.0.can_roll_back => {
@@ -303,12 +303,12 @@ impl Bar<'_> {
         }
     }
 
-    fn progress(&self, cutover: Cutover) -> (Step, Markup) {
+    fn progress(&self, cutover: Cutover) -> (Step, Html) {
         (Step::Current(cutover.appearance().0), self.record(&format!("{}.", cutover.headline())))
     }
 
     /// The body of a step whose details are on the Cutover tab.
-    fn record(&self, note: &str) -> Markup {
+    fn record(&self, note: &str) -> Html {
         body(
             note,
             html! { a.button href=(Url::task(self.subject, "cutover")) { "Show the details" } },
@@ -317,12 +317,12 @@ impl Bar<'_> {
     }
 
     /// The body of a step with a button that executes `action`.
-    fn offer(&self, note: impl Render, action: &Action) -> Markup {
+    fn offer(&self, note: impl ToHtml, action: &Action) -> Html {
         body(note, ui::button(self.frame, action), &action.command_line())
     }
 
     /// The body of a step with a button that opens a tab, and the command of `action`.
-    fn link(&self, note: impl Render, (tab, label): (&str, &str), action: &Action) -> Markup {
+    fn link(&self, note: impl ToHtml, (tab, label): (&str, &str), action: &Action) -> Html {
         body(
             note,
             html! { a.button href=(Url::task(self.subject, tab)) { (label) } },
@@ -331,7 +331,7 @@ impl Bar<'_> {
     }
 }
 
-fn body(note: impl Render, button: impl Render, command: &str) -> Markup {
+fn body(note: impl ToHtml, button: impl ToHtml, command: &str) -> Html {
     html! {
         div { (note) }
         div.buttons { (button) }

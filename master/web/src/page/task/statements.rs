@@ -8,7 +8,7 @@ use dm_proto::{
     pb,
     statements::{StatementCheckState, StatementEffect},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::{
     action::{Action, verbs},
@@ -17,7 +17,7 @@ use crate::{
     ui::{self, Tone},
 };
 
-pub(super) fn render(frame: &Frame, task: &str, check: Option<&pb::StatementCheck>) -> Markup {
+pub(super) fn render(frame: &Frame, task: &str, check: Option<&pb::StatementCheck>) -> Html {
     html! {
         (verdict(frame, task, check))
         @if let Some(check) = check {
@@ -28,7 +28,7 @@ pub(super) fn render(frame: &Frame, task: &str, check: Option<&pb::StatementChec
     }
 }
 
-fn verdict(frame: &Frame, task: &str, check: Option<&pb::StatementCheck>) -> Markup {
+fn verdict(frame: &Frame, task: &str, check: Option<&pb::StatementCheck>) -> Html {
     let summary = check.map_or("", |it| it.summary.as_str());
     let has_evidence = check.and_then(|it| it.checked).is_some_and(|it| it.kinds > 0);
     let (tone, state, title, text) = match check.and_then(pb::StatementCheck::state) {
@@ -86,12 +86,12 @@ fn verdict(frame: &Frame, task: &str, check: Option<&pb::StatementCheck>) -> Mar
     }
 }
 
-pub(super) fn groups(id: &str, title: &str, groups: &[pb::StatementGroup]) -> Markup {
+pub(super) fn groups(id: &str, title: &str, groups: &[pb::StatementGroup]) -> Html {
     let list = html! { ul.checklist.causes { @for it in groups { (group(it)) } } };
     html! { @if !groups.is_empty() { (ui::card(id, title, "", list)) } }
 }
 
-fn group(group: &pb::StatementGroup) -> Markup {
+fn group(group: &pb::StatementGroup) -> Html {
     let tone = match group.effect() {
         Some(StatementEffect::NotChecked) => Tone::Neutral,
         Some(StatementEffect::FullScan | StatementEffect::Slower) => Tone::Warn,
@@ -131,7 +131,7 @@ fn group(group: &pb::StatementGroup) -> Markup {
     }
 }
 
-fn statement(tone: Tone, it: &pb::StatementKind) -> Markup {
+fn statement(tone: Tone, it: &pb::StatementKind) -> Html {
     let sql = if it.example.is_empty() { &it.text } else { &it.example };
     html! { div.found.(tone) { (ui::code(sql)) p.muted { (ui::prose(&it.observation)) } } }
 }

@@ -5,7 +5,7 @@
 
 use dm_model::human::{self, bytes, count, plural};
 use dm_proto::insight::EventKind;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{Setup, TaskHistory, pipeline, stages, timeline};
 use crate::{
@@ -20,7 +20,7 @@ const N_OPEN_PROBLEMS: usize = 3;
 const MAX_PROBLEMS: usize = 100;
 const MAX_EVENTS: usize = 6;
 
-pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, history: &TaskHistory) -> Markup {
+pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, history: &TaskHistory) -> Html {
     let problems = TaskProblem::all(task);
     let events = timeline::events(history);
     let (open, folded) = problems.split_at(problems.len().min(N_OPEN_PROBLEMS));
@@ -61,7 +61,7 @@ pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, history: &TaskHi
     }
 }
 
-fn problem(frame: &Frame, problem: &TaskProblem, history: &TaskHistory) -> Markup {
+fn problem(frame: &Frame, problem: &TaskProblem, history: &TaskHistory) -> Html {
     let (tone, state) = problem.state.appearance();
     let main = problem.main_action();
     let began = history
@@ -100,7 +100,7 @@ fn problem(frame: &Frame, problem: &TaskProblem, history: &TaskHistory) -> Marku
     }
 }
 
-fn copy_statistics(task: &Task) -> Markup {
+fn copy_statistics(task: &Task) -> Html {
     // A new leader has no report of a finished copy.
     let sum = |field| {
         if task.subtasks.iter().any(|subtask| subtask.load().is_some()) {
@@ -146,7 +146,7 @@ fn copy_statistics(task: &Task) -> Markup {
     }
 }
 
-fn index_builds(task: &Task) -> Markup {
+fn index_builds(task: &Task) -> Html {
     let all = || task.subtasks.iter().filter_map(Subtask::indexes);
     let n_done: i64 = all().map(|it| it.completed_tables).sum();
     let n_tables: i64 = all().map(|it| it.total_tables).sum();
@@ -176,7 +176,7 @@ fn index_builds(task: &Task) -> Markup {
     html! { @if !running.is_empty() { (ui::card("indexes", "Building indexes", done, table)) } }
 }
 
-fn statistics(frame: &Frame, task: &Task, history: &TaskHistory) -> Markup {
+fn statistics(frame: &Frame, task: &Task, history: &TaskHistory) -> Html {
     let syncs = || task.subtasks.iter().map(Subtask::sync);
     let backlog: Option<i64> =
         syncs().map(|sync| Some(sync?.remaining_bytes).filter(|n_bytes| *n_bytes >= 0)).sum();

@@ -9,7 +9,7 @@ use dm_proto::{
     progress::TableCopyState,
     validation::ReportedState,
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::{
     action::{Action, verbs},
@@ -38,7 +38,7 @@ struct Row<'a> {
     detached: Option<&'a pb::DetachedTable>,
 }
 
-pub(super) fn render(frame: &Frame, task: &Task, tables: &Tables) -> Markup {
+pub(super) fn render(frame: &Frame, task: &Task, tables: &Tables) -> Html {
     let listing = Listing::new(&frame.url);
     let mut rows: Vec<Row> =
         task.subtasks.iter().flat_map(|subtask| rows_of(subtask, tables)).collect();
@@ -172,7 +172,7 @@ impl Row<'_> {
         self.copy.map(|it| it.finished_rows).or(scanned).unwrap_or(-1)
     }
 
-    fn render(&self, frame: &Frame, task: &Task) -> Markup {
+    fn render(&self, frame: &Frame, task: &Task) -> Html {
         let source = &self.subtask.source.source;
         let (tone, state) = self.state();
         let target = self
@@ -203,7 +203,7 @@ impl Row<'_> {
         }
     }
 
-    fn copy_cells(&self) -> Markup {
+    fn copy_cells(&self) -> Html {
         html! {
             td.wide data-label="Copied" {
                 @if let Some(copy) = self.copy {
@@ -220,7 +220,7 @@ impl Row<'_> {
         }
     }
 
-    fn replication_cells(&self, frame: &Frame, task: &Task) -> Markup {
+    fn replication_cells(&self, frame: &Frame, task: &Task) -> Html {
         let source = &self.subtask.source.source;
         let button = |verb| {
             ui::button(

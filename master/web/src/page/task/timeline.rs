@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 
 use dm_proto::insight::EventKind;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::TaskHistory;
 use crate::{
@@ -18,7 +18,7 @@ use crate::{
     },
 };
 
-pub(super) fn render(frame: &Frame, history: &TaskHistory) -> Markup {
+pub(super) fn render(frame: &Frame, history: &TaskHistory) -> Html {
     let listing = Listing::new(&frame.url);
     let mut events = events(history);
     events.retain(|it| listing.matches([&it.kind, &it.origin, &it.text].map(String::as_str)));
@@ -80,7 +80,7 @@ pub(super) fn events(history: &TaskHistory) -> Vec<Event> {
 }
 
 /// Unless the address names a span, the charts cover the whole migration.
-pub(super) fn charts(frame: &Frame, history: &TaskHistory, events: &[Event]) -> Markup {
+pub(super) fn charts(frame: &Frame, history: &TaskHistory, events: &[Event]) -> Html {
     let whole = ("All", Chart::whole_span_ms(&history.timeline, frame.now_ms));
     let spans = [("5m", 300_000), ("1h", 3_600_000), ("1d", 86_400_000), whole];
     let (span, span_ms) =
@@ -103,7 +103,7 @@ pub(super) fn charts(frame: &Frame, history: &TaskHistory, events: &[Event]) -> 
     )
 }
 
-pub(super) fn list(frame: &Frame, events: &[Event]) -> Markup {
+pub(super) fn list(frame: &Frame, events: &[Event]) -> Html {
     html! {
         ol.events {
             @for event in events {

@@ -45,7 +45,7 @@ pub(crate) struct Reference {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct LinkValue {
     pub(crate) hash: u64,
-    literals: SmallVec<[u8; 16]>,
+    literals: SmallVec<u8, 16>,
 }
 
 /// Computes the [`FkValues`] of one table's changes.
@@ -144,7 +144,7 @@ impl ReferencePlan {
             scratch.push(b',');
         }
 
-        Ok(Some(LinkValue { hash, literals: SmallVec::from_slice(scratch) }))
+        Ok(Some(LinkValue { hash, literals: SmallVec::from(&scratch[..]) }))
     }
 }
 

@@ -106,9 +106,9 @@ pub(super) fn vector(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     }
 
     out.extend_from_slice(b"'[");
-    for (index, element) in bytes.chunks_exact(4).enumerate() {
+    for (index, element) in bytes.as_chunks().0.iter().enumerate() {
         let comma = if index == 0 { "" } else { "," };
-        let element = f32::from_le_bytes([element[0], element[1], element[2], element[3]]);
+        let element = f32::from_le_bytes(*element);
         write_to(out, format_args!("{comma}{element:e}"));
     }
 

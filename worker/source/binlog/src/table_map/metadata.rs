@@ -84,7 +84,8 @@ impl OptionalMetadata {
                     let (common, others) =
                         list.split_first().ok_or(Error::Truncated { what: WHAT })?;
                     let other = |at: usize| {
-                        others.chunks_exact(2).find(|pair| pair[0] == at as u64).map(|pair| pair[1])
+                        let (pairs, _) = others.as_chunks();
+                        pairs.iter().find(|[column, _]| *column == at as u64).map(|[_, id]| *id)
                     };
                     metadata.collations =
                         Some(by_column(columns, flavor, |at| other(at).or(Some(*common))));

@@ -6,7 +6,6 @@
 
 use std::{
     collections::BTreeMap,
-    convert::Infallible,
     sync::{Arc, Weak},
     time::Duration,
 };
@@ -63,7 +62,7 @@ impl CascadeProgress {
         shared: &Shared,
         stream: StreamId,
         applier: u16,
-    ) -> Infallible {
+    ) -> ! {
         sleep(POLL).await;
         shared.running_cascades.0.lock().insert(applier, Arc::downgrade(self));
 

@@ -3,7 +3,7 @@
 //! This only feeds the status display, so the loop reconnects after any error. `sent` is the DDL's
 //! intent. TiDB runs DDL as a *job*, except for a *row step*, which is DML.
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use dm_fence::{Intent, as_row_step};
 use dm_mysql::{Connector, Product, Purpose, Result, connector::background};
@@ -24,7 +24,7 @@ pub(super) async fn watch(
     (product, id): (Product, u64),
     sent: &Intent,
     notify: &(dyn Fn(Activity) + Send + Sync),
-) -> Infallible {
+) -> ! {
     loop {
         tokio::time::sleep(INTERVAL).await;
 

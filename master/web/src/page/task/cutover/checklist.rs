@@ -6,7 +6,7 @@ use dm_proto::{
     cutover::{FindingSeverity, ItemState},
     pb,
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::{
     action::{Action, verbs::cutover::CUTOVER},
@@ -27,7 +27,7 @@ pub(super) fn items(
     task: &str,
     list: &pb::CutoverChecklist,
     options: Option<&Action>,
-) -> Markup {
+) -> Html {
     html! { ul.checklist { @for it in &list.items { (item(frame, task, it, options)) } } }
 }
 
@@ -37,7 +37,7 @@ pub(super) fn needs_consent(item: &pb::CutoverItem) -> bool {
 }
 
 /// A finding's text and fix. A command gets a button if the console can execute it.
-pub(super) fn finding(frame: &Frame, finding: &pb::CutoverFinding) -> Markup {
+pub(super) fn finding(frame: &Frame, finding: &pb::CutoverFinding) -> Html {
     let actions: Option<Vec<Action>> = finding.command.lines().map(Action::parse).collect();
     html! {
         p.message {
@@ -60,7 +60,7 @@ pub(super) fn finding_tone(finding: &pb::CutoverFinding) -> Tone {
     }
 }
 
-fn badge(item: &pb::CutoverItem) -> Markup {
+fn badge(item: &pb::CutoverItem) -> Html {
     let state = format::sentence(&item.state);
     match item.state() {
         Some(ItemState::Ok) => ui::badge(Tone::Good, "OK"),
@@ -72,7 +72,7 @@ fn badge(item: &pb::CutoverItem) -> Markup {
     }
 }
 
-fn item(frame: &Frame, task: &str, item: &pb::CutoverItem, options: Option<&Action>) -> Markup {
+fn item(frame: &Frame, task: &str, item: &pb::CutoverItem, options: Option<&Action>) -> Html {
     // The item's checkbox accepts its blocking findings at once, so none that can be accepted may
     // be folded. Only a finding with an id can be accepted.
     let last_acceptable = item.findings.iter().rposition(|it| it.blocks() && !it.id.is_empty());
@@ -127,7 +127,7 @@ fn item(frame: &Frame, task: &str, item: &pb::CutoverItem, options: Option<&Acti
 
 /// The checkbox that accepts a finding, or revokes that. Either takes effect with the form's next
 /// request.
-fn acceptance(finding: &pb::CutoverFinding, options: Option<&Action>) -> Markup {
+fn acceptance(finding: &pb::CutoverFinding, options: Option<&Action>) -> Html {
     let is_accepted = finding.severity() == Some(FindingSeverity::Accepted);
     html! {
         @if is_accepted { div { (ui::badge(Tone::Warn, "Accepted")) } }
@@ -149,7 +149,7 @@ fn acceptance(finding: &pb::CutoverFinding, options: Option<&Action>) -> Markup 
 
 /// The checkboxes for a whole item: `--stop-others`, and the acceptance of all listed findings that
 /// lose no rows.
-fn decisions(item: &pb::CutoverItem, options: &Action) -> Markup {
+fn decisions(item: &pb::CutoverItem, options: &Action) -> Html {
     let consent =
         CUTOVER.switches.iter().filter(|(name, _)| *name == "stop-others" && needs_consent(item));
     let ids = item.open_ids();

@@ -2,7 +2,7 @@
 
 use dm_cutover_machine::checklist::Topic;
 use dm_proto::pb;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{Details, DryRun, TaskHistory, checklist, report};
 use crate::{
@@ -75,7 +75,7 @@ impl<'a> Plan<'a> {
     }
 
     /// `state`: that of the task now, which may have changed since the dry run.
-    pub(super) fn render(&self, frame: &Frame, state: State) -> Markup {
+    pub(super) fn render(&self, frame: &Frame, state: State) -> Html {
         let task = self.action.get("task");
         let is_allowed = frame.offers(&self.action);
         let scripts =
@@ -106,7 +106,7 @@ impl<'a> Plan<'a> {
         }
     }
 
-    fn verdict(&self, task_state: State, is_allowed: bool) -> Markup {
+    fn verdict(&self, task_state: State, is_allowed: bool) -> Html {
         let waiting_for = self.dry_run.map_or("", |it| it.response.waiting_for.as_str());
         let (tone, state, title, text) = match self.checklist.map(|(list, _)| list) {
             Some(list) if self.may_start && list.ready && task_state != State::Replicating => {
@@ -205,7 +205,7 @@ impl<'a> Plan<'a> {
         }
     }
 
-    fn options(&self) -> Markup {
+    fn options(&self) -> Html {
         let action = &self.action;
         let text = |name: &str, example: &str| {
             html! {
@@ -282,7 +282,7 @@ impl<'a> Plan<'a> {
 }
 
 /// Leads to the confirmation, with the options that the form has now.
-fn review_button(verb: &Verb, class: &str) -> Markup {
+fn review_button(verb: &Verb, class: &str) -> Html {
     html! {
         button.button.(class) formmethod="get" name="do" value=(verb.name)
             data-action=(verb.name)

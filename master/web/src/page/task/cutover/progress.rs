@@ -9,7 +9,7 @@ use dm_proto::{
     cutover::{Direction, LateWrites, Moves, StepState},
     pb::{self, CutoverOp, CutoverStage},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{checklist, report};
 use crate::{
@@ -22,7 +22,7 @@ use crate::{
 
 /// The head of the page. `command`: the text of the outstanding traffic command, if it may be
 /// shown.
-pub(super) fn state(frame: &Frame, cutover: Cutover, command: &str) -> Markup {
+pub(super) fn state(frame: &Frame, cutover: Cutover, command: &str) -> Html {
     let status = cutover.0;
     let (tone, state) = cutover.appearance();
 
@@ -57,7 +57,7 @@ pub(super) fn state(frame: &Frame, cutover: Cutover, command: &str) -> Markup {
 }
 
 /// One of `moves` that has ended, as one card.
-pub(super) fn outcome(frame: &Frame, cutover: Cutover, moves: Moves) -> Markup {
+pub(super) fn outcome(frame: &Frame, cutover: Cutover, moves: Moves) -> Html {
     let status = cutover.0;
     let (tone, state) = cutover.appearance();
     let body = html! {
@@ -86,7 +86,7 @@ pub(super) fn outcome(frame: &Frame, cutover: Cutover, moves: Moves) -> Markup {
     ui::card(id, title, html! { (began(frame, cutover)) (ui::badge(tone, state)) }, body)
 }
 
-pub(super) fn steps(cutover: Cutover) -> Markup {
+pub(super) fn steps(cutover: Cutover) -> Html {
     let hint = html! {
         @if cutover.state().direction() == Direction::Rollback {
             span.muted { "In a rollback, source and target swap roles." }
@@ -95,7 +95,7 @@ pub(super) fn steps(cutover: Cutover) -> Markup {
     ui::card("steps", "Steps", hint, html! { div.pad { (step_list(cutover.0)) } })
 }
 
-fn began(frame: &Frame, cutover: Cutover) -> Markup {
+fn began(frame: &Frame, cutover: Cutover) -> Html {
     let time_ms = cutover.began_at_ms();
     html! {
         span.muted title=(format::time(time_ms, "%F %T UTC")) {
@@ -105,7 +105,7 @@ fn began(frame: &Frame, cutover: Cutover) -> Markup {
 }
 
 /// It has no confirmation, because every second of an outage counts, and an abort loses nothing.
-fn abort_button(frame: &Frame, cutover: Cutover) -> Markup {
+fn abort_button(frame: &Frame, cutover: Cutover) -> Html {
     html! {
         @if let Some(action)
             = cutover.offered(CutoverOp::AbortCutover).filter(|it| frame.offers(it))
@@ -122,7 +122,7 @@ fn abort_button(frame: &Frame, cutover: Cutover) -> Markup {
     }
 }
 
-fn measurements(frame: &Frame, cutover: Cutover) -> Markup {
+fn measurements(frame: &Frame, cutover: Cutover) -> Html {
     let status = cutover.0;
     let (side, address) =
         cutover.primary().unwrap_or_else(|| ("None", "until the outcome is decided".to_owned()));
@@ -182,7 +182,7 @@ fn measurements(frame: &Frame, cutover: Cutover) -> Markup {
 }
 
 /// The card for a cutover on which no leader acts until the operator continues or forgets it.
-fn decision(frame: &Frame, cutover: Cutover) -> Markup {
+fn decision(frame: &Frame, cutover: Cutover) -> Html {
     let plan = if cutover.is_in_force() { "finish" } else { "undo" };
     let body = html! {
         p { "If nobody has changed the servers, let the leader " (plan) " the cutover." }
@@ -200,7 +200,7 @@ fn decision(frame: &Frame, cutover: Cutover) -> Markup {
 }
 
 /// The card for the first traffic command that has not succeeded yet. `text` is its command line.
-fn outstanding(frame: &Frame, cutover: Cutover, text: &str) -> Markup {
+fn outstanding(frame: &Frame, cutover: Cutover, text: &str) -> Html {
     let Some(name) = cutover.0.outstanding_commands.first() else { return html! {} };
 
     html! {
@@ -230,7 +230,7 @@ fn outstanding(frame: &Frame, cutover: Cutover, text: &str) -> Markup {
     }
 }
 
-fn finding(frame: &Frame, finding: &pb::CutoverFinding) -> Markup {
+fn finding(frame: &Frame, finding: &pb::CutoverFinding) -> Html {
     html! {
         div.found.(checklist::finding_tone(finding)) {
             (checklist::finding(frame, finding))
@@ -243,7 +243,7 @@ fn finding(frame: &Frame, finding: &pb::CutoverFinding) -> Markup {
 }
 
 /// Consecutive steps of the outage form one group.
-fn step_list(status: &pb::CutoverStatus) -> Markup {
+fn step_list(status: &pb::CutoverStatus) -> Html {
     html! {
         div.phases { @for phase in status.steps.chunk_by(|a, b| a.in_outage == b.in_outage) {
             @let is_outage = phase.iter().any(|step| step.in_outage);
@@ -255,7 +255,7 @@ fn step_list(status: &pb::CutoverStatus) -> Markup {
     }
 }
 
-fn step_row(status: &pb::CutoverStatus, step: &pb::CutoverStep) -> Markup {
+fn step_row(status: &pb::CutoverStatus, step: &pb::CutoverStep) -> Html {
     let tone = match step.state() {
         Some(StepState::Done) => Tone::Good,
         Some(StepState::Running) => Tone::Busy,

@@ -7,7 +7,7 @@ use dm_proto::{
     pb::{self, CutoverOp},
     validation::{ReportedState, ShownVerdict},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::{
     action::{
@@ -77,7 +77,7 @@ pub fn validation(frame: &Frame, task: &str, report: &pb::ValidationReportRespon
     layout::document(frame, Kind::Form, "Validation report", body)
 }
 
-pub(super) fn card(frame: &Frame, cutover: Cutover) -> Markup {
+pub(super) fn card(frame: &Frame, cutover: Cutover) -> Html {
     let forget =
         if cutover.0.needs_decision { None } else { cutover.offered(CutoverOp::ForgetCutover) };
     let tools = html! { @if let Some(action) = forget { (ui::button(frame, &action)) } };
@@ -85,7 +85,7 @@ pub(super) fn card(frame: &Frame, cutover: Cutover) -> Markup {
 }
 
 /// The servers with their positions at the commit point, and the downloads.
-pub(super) fn evidence(frame: &Frame, cutover: Cutover) -> Markup {
+pub(super) fn evidence(frame: &Frame, cutover: Cutover) -> Html {
     let status = cutover.0;
     let task = cutover.0.task.as_str();
 
@@ -147,7 +147,7 @@ pub(super) fn scripts<'a>(
     url: &Url,
     task: &str,
     names: impl Iterator<Item = &'a str>,
-) -> Markup {
+) -> Html {
     if !may_download(frame) {
         return html! {};
     }

@@ -1,7 +1,7 @@
 //! After the commit point: the buttons that return to the former source, the lossless one first.
 
 use dm_proto::pb::{CutoverChecklist, CutoverOp};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::checklist;
 use crate::{
@@ -18,7 +18,7 @@ use crate::{
     url::Url,
 };
 
-pub(super) fn render(frame: &Frame, cutover: Cutover) -> Markup {
+pub(super) fn render(frame: &Frame, cutover: Cutover) -> Html {
     let reverse_task = &cutover.0.reverse_task;
     let row = |text: &str, action: Action| {
         html! {
@@ -69,7 +69,7 @@ pub(super) fn render(frame: &Frame, cutover: Cutover) -> Markup {
 
 /// The checklist that has refused a rollback, as a form that repeats it with the findings that the
 /// user accepts. It is empty once that checklist is outdated.
-pub(super) fn checklist_form(frame: &Frame, attempt: Cutover) -> Markup {
+pub(super) fn checklist_form(frame: &Frame, attempt: Cutover) -> Html {
     let status = attempt.0;
     let has_refused = |list: &&CutoverChecklist| !list.ready && !status.checklist_outdated;
     let Some(list) = status.checklist.as_ref().filter(has_refused) else { return html! {} };
