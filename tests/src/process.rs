@@ -182,24 +182,19 @@ impl Drop for Process {
     }
 }
 
-/// Where a program of this build lies: beside the running one, or one folder up from a test. An
+/// Where a program of this build lies: beside the running one, or in a folder above a test. An
 /// absolute path stays as it is.
 ///
 /// # Errors
 /// It is not there: `make build` makes it.
 pub fn binary(program: &str) -> Result<PathBuf> {
     let own = std::env::current_exe().context("find own binary")?;
-    let mut folder = own.parent();
-    for _ in 0..2 {
-        let Some(dir) = folder else { break };
-        let candidate = dir.join(program);
-        if candidate.is_file() {
-            return Ok(candidate);
-        }
-        folder = dir.parent();
-    }
+    // A test program is in `build/PACKAGE/HASH/out` of the programs' folder.
+    let mut candidates = own.ancestors().skip(1).take(5).map(|folder| folder.join(program));
 
-    bail!("{program} is not built: run `make build` first (looked beside {})", own.display())
+    candidates.find(|candidate| candidate.is_file()).with_context(|| {
+        format!("{program} is not built: run `make build` first (looked beside {})", own.display())
+    })
 }
 
 /// A free port of 127.0.0.1 that no other test gets while this process lives, so a server can

@@ -190,7 +190,7 @@ fn resident_bytes() -> Option<f64> {
 }
 
 /// Converts OpenMetrics text to the classic format while it is written: counters lose the suffix
-/// that was added to their names. The encoder ends a write with every line.
+/// that was added to their names.
 struct ClassicText {
     text: String,
     line_start: usize,
@@ -222,9 +222,11 @@ impl ClassicText {
 
 impl fmt::Write for ClassicText {
     fn write_str(&mut self, part: &str) -> fmt::Result {
-        self.text.push_str(part);
-        if part.as_bytes().last() == Some(&b'\n') {
-            self.end_line();
+        for piece in part.split_inclusive('\n') {
+            self.text.push_str(piece);
+            if piece.ends_with('\n') {
+                self.end_line();
+            }
         }
         Ok(())
     }

@@ -23,7 +23,7 @@ fn product() -> Result<Vec<Source>> {
 
 fn programs() -> Result<PathBuf> {
     let own = env::current_exe()?;
-    let folder = own.ancestors().take(3).find(|folder| folder.join("dmctl").is_file());
+    let folder = own.ancestors().take(6).find(|folder| folder.join("dmctl").is_file());
     Ok(folder.context("dmctl is not built: run `make build`")?.to_owned())
 }
 

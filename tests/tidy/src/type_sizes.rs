@@ -49,8 +49,8 @@ fn measure(sources: &[Source]) -> BTreeMap<(String, String), TypeSize> {
                 for item in items {
                     let ImplItem::Fn(method) = item else { continue };
                     size.n_methods += 1;
-                    size.holds_state |= method.sig.receiver().is_some_and(|it| {
-                        matches!(it.kind, syn::ReceiverKind::Reference(_, _, Some(_)))
+                    size.holds_state |= method.sig.receiver().is_some_and(|receiver| {
+                        matches!(receiver.kind, syn::ReceiverKind::Reference(_, _, Some(_)))
                     });
                 }
             }
