@@ -70,7 +70,7 @@ pub(crate) async fn only_foreign_writes_are_late(shop: &Shop<'_>) -> Result<()> 
             matches!(&findings[..], [it] if it.code == 60970 && it.text.ends_with(&expected)),
             "{findings:?}"
         );
-        ensure!(findings[0].fix.contains("before any `validation repair`"));
+        ensure!(findings[0].fix.contains("`validation repair` would delete"));
         ensure!(ok(watch.late_writes(migration).await)?.is_empty());
     }
 
