@@ -80,7 +80,10 @@ async fn measure(
     let mut cluster = Cluster::start(folder, options).await?;
     start_task(&cluster, folder, [to_source.port(), to_target.port()]).await?;
 
+    // The full copy may bring this row, but the next one proves that replication runs.
     let mut id = 0;
+    replicate_row(source, target, id).await?;
+
     while samples.wants_more() {
         id += 2;
         replicate_row(source, target, id).await?;
