@@ -192,7 +192,9 @@ fn master(frame: &Frame, master: &pb::MasterInfo, leader: &str) -> Html {
             th scope="row" title=(master.name) { (master.name) }
             td data-label="Role" { (ui::badge(tone, role)) }
             td.mono data-label="Address" {
-                @for url in &master.client_ur_ls { (url.trim_start_matches("http://")) }
+                @for url in &master.client_ur_ls {
+                    (url.trim_start_matches("http://").trim_start_matches("https://"))
+                }
             }
             (health(master.health(), &master.health_reason))
             td data-label="Log lag" {
