@@ -61,7 +61,7 @@ use self::{
 pub(crate) use self::{
     definitions::{definition, stored_objects, unless_denied},
     objects::to_suspend_triggers,
-    schema::probe,
+    schema::read_capabilities,
 };
 use crate::{Inventory, Migration, Result};
 
@@ -153,7 +153,7 @@ pub async fn review(
         Box::pin(statistics::review(migration, inventory))
     )?;
     let (fingerprint, objects, accounts) = of_objects;
-    let Schema { item: mut schema, repairs, collations, affected } = of_tables;
+    let Schema { item: mut schema, corrections, collations, affected } = of_tables;
     if recorded.is_complete && !affected.is_empty() {
         let sql = settings::application_sql(Vec::new(), &objects.in_sources, recorded);
         affected.discount_unused(&mut schema, &sql);
@@ -172,7 +172,7 @@ pub async fn review(
     let settings = Item::new(topic, summary, charsets.findings().chain(findings).collect());
 
     let mut scripts: Vec<(String, Vec<Section>)> = vec![
-        ("schema".to_owned(), repairs),
+        ("schema".to_owned(), corrections),
         ("objects".to_owned(), objects.script()),
         ("accounts".to_owned(), accounts.plan.script()),
     ];

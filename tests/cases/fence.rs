@@ -366,9 +366,12 @@ async fn a_lost_commit_is_resolved_both_ways(kind: ServerKind) -> Result<()> {
     let mut transaction = 3;
     for batch in losses {
         for register in losses {
-            for probe in losses {
+            for fencing_write in losses {
                 transaction += 1;
-                proxy.play("COMMIT", [batch, register, Loss::Pass, probe, Loss::Pass, probe]);
+                proxy.play(
+                    "COMMIT",
+                    [batch, register, Loss::Pass, fencing_write, Loss::Pass, fencing_write],
+                );
 
                 match owner.insert(transaction).await {
                     ApplierOutcome::Committed { resolved: true, .. } => {

@@ -9,7 +9,7 @@ use std::{fs, time::Duration};
 use anyhow::{Context, Result, bail, ensure};
 use dm_config::{SourceConfig, SubtaskConfig, TaskConfig};
 use dm_store::validation::ValidationStore;
-use dm_validation::record::{Gap, Status};
+use dm_validation::record::{Shortfall, Status};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::sync::Mutex;
@@ -109,7 +109,7 @@ impl ValidatedTask {
     /// Waits until every table is compared, and every change that the source has logged by now.
     pub async fn validated(&self, source: &Server) -> Result<Status> {
         let end = end_of_log(source).await?;
-        self.until("validation to catch up", |it| it.gap(Some(&end)).is_none()).await
+        self.until("validation to catch up", |it| it.shortfall(Some(&end)).is_none()).await
     }
 
     /// Begins a pass and waits for its end.
@@ -120,7 +120,7 @@ impl ValidatedTask {
         self.until("the end of a pass", |status| {
             status.min_pass >= pass
                 && status.finished_pass >= pass
-                && status.gap(None) != Some(Gap::TablesPending)
+                && status.shortfall(None) != Some(Shortfall::TablesPending)
         })
         .await
     }

@@ -2,9 +2,9 @@
 //! the state of its queues a few times per second, and the profiler determines what it has mostly
 //! waited for. The slowest stage is the last one with a queue in front of it.
 //!
-//! Such a report is called a *probe* here; it has nothing to do with the UPDATE that resolves a
-//! lost COMMIT. A *sample* is what the target says about the statement that an applier is
-//! executing.
+//! Such a report is called a *queue sample* here; it has nothing to do with the UPDATE that
+//! resolves a lost COMMIT. A *sample* is what the target says about the statement that an applier
+//! is executing.
 
 use std::{
     cmp::Reverse,
@@ -31,7 +31,7 @@ const HOT_INSERTS_PER_SECOND: u64 = 1_000;
 
 /// The state of a stream at one instant.
 #[derive(Debug, Clone, Default)]
-pub struct Probe {
+pub struct QueueSample {
     pub reader: ReaderState,
     /// The sequence number of the newest transaction that was read.
     pub last_read: u64,
@@ -50,10 +50,10 @@ pub struct Probe {
     pub oldest_batch_age: Duration,
     /// Its tables, with their row counts.
     pub oldest_batch_rows: Vec<(TableName, u64)>,
-    /// Since the previous probe.
+    /// Since the previous queue sample.
     pub times: TargetTimes,
-    /// The rows that were inserted into TiDB at a rising key since the previous probe, by source
-    /// table.
+    /// The rows that were inserted into TiDB at a rising key since the previous queue sample, by
+    /// source table.
     pub rising_inserts: BTreeMap<TableName, u64>,
     /// A new sample, if the target was executing a statement of the oldest transaction.
     pub statement: Option<StatementSample>,
@@ -150,34 +150,40 @@ pub enum Binlog {
     Exhausted,
 }
 
-/// The probes of the last ten seconds.
+/// The queue samples of the last ten seconds.
 #[derive(Debug, Default)]
 pub struct Profiler {
     window: VecDeque<Slot>,
 }
 
-/// One probe in the window, with what the stream was waiting for at that time.
+/// One queue sample in the window, with what the stream was waiting for at that time.
 #[derive(Debug)]
 struct Slot {
     at_ms: u64,
-    /// The time since the previous probe. Probes of a busy worker are late.
+    /// The time since the previous queue sample. Queue samples of a busy worker are late.
     weight_ms: u64,
     wait: Option<Wait>,
     lag: Option<Duration>,
-    probe: Probe,
+    queue_sample: QueueSample,
 }
 
 impl Profiler {
-    /// Adds a probe. `now_ms` is from a monotonic clock.
-    pub fn record(&mut self, now_ms: u64, probe: Probe, binlog: Binlog, lag: Option<Duration>) {
+    /// Adds a queue sample. `now_ms` is from a monotonic clock.
+    pub fn record(
+        &mut self,
+        now_ms: u64,
+        queue_sample: QueueSample,
+        binlog: Binlog,
+        lag: Option<Duration>,
+    ) {
         // There is a backlog if a transaction that had been read `BACKLOG_MS` ago is still
         // uncommitted.
         let earlier = self.window.iter().rfind(|slot| slot.at_ms + BACKLOG_MS <= now_ms);
         let has_backlog = earlier
-            .zip(probe.oldest_uncommitted)
-            .is_some_and(|(slot, oldest)| oldest <= slot.probe.last_read);
-        let wait = match probe.reader {
-            _ if probe.is_ddl_running => Some(Wait::Ddl),
+            .zip(queue_sample.oldest_uncommitted)
+            .is_some_and(|(slot, oldest)| oldest <= slot.queue_sample.last_read);
+        let wait = match queue_sample.reader {
+            _ if queue_sample.is_ddl_running => Some(Wait::Ddl),
             _ if has_backlog => Some(Wait::Target),
             ReaderState::Throttled => Some(Wait::Target),
             ReaderState::Blocked => Some(Wait::Other),
@@ -187,21 +193,21 @@ impl Profiler {
 
         let weight_ms = self.window.back().map_or(0, |last| now_ms.saturating_sub(last.at_ms));
         self.window.retain(|slot| slot.at_ms + WINDOW_MS > now_ms);
-        self.window.push_back(Slot { at_ms: now_ms, weight_ms, wait, lag, probe });
+        self.window.push_back(Slot { at_ms: now_ms, weight_ms, wait, lag, queue_sample });
     }
 
-    /// Summarizes the ten seconds up to the last probe.
+    /// Summarizes the ten seconds up to the last queue sample.
     pub fn profile(&self) -> Profile {
         let Some(last) = self.window.back() else { return Profile::default() };
 
-        let at_target: Vec<&Probe> = self
+        let at_target: Vec<&QueueSample> = self
             .window
             .iter()
             .filter(|slot| slot.wait == Some(Wait::Target))
-            .map(|slot| &slot.probe)
+            .map(|slot| &slot.queue_sample)
             .collect();
-        // The probes in which most waiting transactions depended on others, and at least half of
-        // the appliers were idle.
+        // The queue samples in which most waiting transactions depended on others, and at least
+        // half of the appliers were idle.
         let serialized = at_target
             .iter()
             .filter(|it| it.n_dependent > it.n_ready && it.n_appliers_busy * 2 <= it.n_appliers);
@@ -211,15 +217,15 @@ impl Profiler {
             wait: self.dominant_wait(),
             is_serialized: serialized.count() * 2 > at_target.len(),
             n_appliers_busy: (n_busy + at_target.len() / 2) / at_target.len().max(1),
-            n_appliers: last.probe.n_appliers,
-            has_spare_appliers: last.probe.has_spare_appliers,
-            oldest_batch_age: last.probe.oldest_batch_age,
+            n_appliers: last.queue_sample.n_appliers,
+            has_spare_appliers: last.queue_sample.has_spare_appliers,
+            oldest_batch_age: last.queue_sample.oldest_batch_age,
             tables: busiest_tables(&at_target),
             statement: usual_statement(&at_target),
             times: self
                 .window
                 .iter()
-                .fold(TargetTimes::default(), |sum, slot| sum.plus(slot.probe.times)),
+                .fold(TargetTimes::default(), |sum, slot| sum.plus(slot.queue_sample.times)),
             trend: self.trend().unwrap_or_default(),
             hot_tables: self.hot_tables(),
         }
@@ -229,7 +235,8 @@ impl Profiler {
     /// not count.
     fn hot_tables(&self) -> Vec<(TableName, u64)> {
         let mut inserts: BTreeMap<&TableName, u64> = BTreeMap::new();
-        for (table, n_rows) in self.window.iter().flat_map(|slot| &slot.probe.rising_inserts) {
+        for (table, n_rows) in self.window.iter().flat_map(|slot| &slot.queue_sample.rising_inserts)
+        {
             *inserts.entry(table).or_default() += n_rows;
         }
 
@@ -281,8 +288,9 @@ impl TargetTimes {
     }
 }
 
-fn usual_statement(probes: &[&Probe]) -> Option<StatementSample> {
-    let samples: Vec<_> = probes.iter().filter_map(|probe| probe.statement.as_ref()).collect();
+fn usual_statement(queue_samples: &[&QueueSample]) -> Option<StatementSample> {
+    let samples: Vec<_> =
+        queue_samples.iter().filter_map(|queue_sample| queue_sample.statement.as_ref()).collect();
     let is_usual = |sample: &&StatementSample| {
         let kind = discriminant(*sample);
         let n_alike = samples.iter().filter(|other| discriminant(**other) == kind).count();
@@ -292,9 +300,11 @@ fn usual_statement(probes: &[&Probe]) -> Option<StatementSample> {
     samples.iter().copied().rfind(is_usual).cloned()
 }
 
-fn busiest_tables(probes: &[&Probe]) -> Vec<TableName> {
+fn busiest_tables(queue_samples: &[&QueueSample]) -> Vec<TableName> {
     let mut rows: BTreeMap<&TableName, u64> = BTreeMap::new();
-    for (table, n_rows) in probes.iter().flat_map(|probe| &probe.oldest_batch_rows) {
+    for (table, n_rows) in
+        queue_samples.iter().flat_map(|queue_sample| &queue_sample.oldest_batch_rows)
+    {
         *rows.entry(table).or_default() += n_rows;
     }
 

@@ -3,8 +3,8 @@
 pub mod capabilities;
 pub mod foreign_keys;
 pub mod grants;
+pub mod inquiry;
 pub mod presence;
-pub mod probe;
 pub mod schema;
 pub mod scratch_schema;
 pub mod selected_schemas;

@@ -24,7 +24,7 @@ pub mod tls;
 mod wire;
 
 pub use catalog::{
-    capabilities, foreign_keys, grants, presence, probe, schema, scratch_schema,
+    capabilities, foreign_keys, grants, inquiry, presence, schema, scratch_schema,
     selected_schemas::SelectedSchemas,
 };
 pub use connector::{

@@ -22,9 +22,9 @@ pub mod encryption;
 mod filters;
 pub mod gather;
 pub mod layout;
+pub mod live_checks;
 mod load;
 pub mod notices;
-pub mod probes;
 pub mod progress;
 mod read_views;
 pub mod server_checks;
@@ -93,8 +93,9 @@ pub async fn run(
     let listed = prechecks.begin(task.name.as_str());
     let steps = listed.as_ref();
 
-    // One step of the progress display stands for the checks in `probes`, which run last. It is
-    // never marked as finished, so the display does not reach its total before the precheck ends.
+    // One step of the progress display stands for the checks in `live_checks`, which run last. It
+    // is never marked as finished, so the display does not reach its total before the precheck
+    // ends.
     steps.expect_more(1);
 
     let gathering = join_all(subtasks.iter().map(|subtask| async move {
@@ -152,7 +153,7 @@ pub async fn run(
     checks.extend(server_checks::of_target(subtasks, &seen, &is_ignored));
     checks.extend(tables::of_task(task, subtasks, &seen, &trials, &is_ignored));
     checks.extend(layout::of_task(task, subtasks, &seen, &is_ignored));
-    checks.extend(probes::of_task(subtasks, &seen, checkpoints, &is_ignored).await);
+    checks.extend(live_checks::of_task(subtasks, &seen, checkpoints, &is_ignored).await);
 
     Ok(PrecheckResult::new(checks, limits))
 }

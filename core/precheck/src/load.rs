@@ -27,7 +27,7 @@ use tokio::time::timeout;
 use crate::{
     Checkpoints, gather,
     gather::{GatheredServers, GatheredSource, LIMIT, SourceSchema, SourceTable},
-    probes,
+    live_checks,
     verdict::{Check, Finding, FindingCode},
 };
 
@@ -198,7 +198,7 @@ async fn position_problem(
     let meta =
         Meta { binlog_name: position.file.clone(), binlog_pos: position.offset, binlog_gtid };
 
-    Ok(probes::start_problem(subtask, source, &meta, "the dump's GTID set")
+    Ok(live_checks::start_problem(subtask, source, &meta, "the dump's GTID set")
         .await?
         .as_deref()
         .map(failure))

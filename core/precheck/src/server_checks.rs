@@ -238,7 +238,7 @@ pub(super) fn cannot_connect(side: &str, error: &Unseen, extra: String) -> Check
 }
 
 /// Checks that the source has the binlog file of `meta`. The offset and the GTID set need further
-/// queries, so `probes` checks them.
+/// queries, so `live_checks` checks them.
 fn meta_position(meta: &Meta, binlogs: &[String]) -> Vec<Finding> {
     if meta.binlog_name.is_empty() || binlogs.contains(&meta.binlog_name) {
         return Vec::new();

@@ -70,7 +70,7 @@ pub fn of_task(
                 problems.add(CheckState::Warn, FindingCode::FewIds, &table.name, text);
             }
 
-            // For a copy that replication follows, `probes` has a check of its own.
+            // For a copy that replication follows, `live_checks` has a check of its own.
             if let Some(engine) =
                 table.table_def.as_ref().ok().and_then(engine_without_transactions)
                 && subtask.mode.has_load()

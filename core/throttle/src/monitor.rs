@@ -11,7 +11,7 @@ use dm_insight::throttle::{Gauge, Measure};
 use dm_mysql::{
     Connector, Purpose,
     connector::background,
-    source::load::{LoadProbe, Measurement},
+    source::load::{LoadMeter, Measurement},
 };
 use futures::future::join_all;
 use tokio::time::{Instant, timeout};
@@ -39,7 +39,7 @@ pub(crate) struct Monitor<'a> {
 pub(crate) struct Server {
     connector: Connector,
     /// The connection that takes the samples; `None` until it is needed.
-    probe: Option<LoadProbe>,
+    meter: Option<LoadMeter>,
     pub(crate) back_off: BackOff,
 }
 
@@ -106,7 +106,7 @@ impl Server {
             replicas.chain(sources).filter(|(.., limit)| *limit > 0).map(|(db, measure, limit)| {
                 Self {
                     connector: Connector::new(&db, Purpose::Check),
-                    probe: None,
+                    meter: None,
                     back_off: BackOff::new(measure, limit),
                 }
             });
@@ -115,7 +115,7 @@ impl Server {
     }
 
     fn reset(&mut self) {
-        self.probe = None;
+        self.meter = None;
         self.back_off.reset();
     }
 
@@ -131,19 +131,19 @@ impl Server {
 
     /// An error or a cancellation drops the connection.
     async fn sample(&mut self, own: &Limiter) -> dm_mysql::Result<Measurement> {
-        let mut probe = match self.probe.take() {
-            Some(probe) => probe,
-            None => LoadProbe::connect(&self.connector).await?,
+        let mut meter = match self.meter.take() {
+            Some(meter) => meter,
+            None => LoadMeter::connect(&self.connector).await?,
         };
         let measurement = if self.back_off.measure == Measure::ThreadsRunning {
             // DM's own readers are subtracted. Their number may change during the query, so the
             // higher of the counts before and after it is used.
             let n_before = own.n_reading();
-            Ok(probe.threads_running().await?.saturating_sub(n_before.max(own.n_reading())))
+            Ok(meter.threads_running().await?.saturating_sub(n_before.max(own.n_reading())))
         } else {
-            probe.replica_lag_seconds().await?
+            meter.replica_lag_seconds().await?
         };
-        self.probe = Some(probe);
+        self.meter = Some(meter);
 
         Ok(measurement)
     }

@@ -25,8 +25,8 @@ pub use self::{
     rescan::Rescan,
     settings::{Budget, Mode, Settings},
     status::{
-        ChangeCounts, DifferenceCounts, EXTRA_ROWS_NOTE, Gap, Inheritance, PassProgress,
-        Replicated, Status, TableCounts, TableState, TableStatus, Verdict,
+        ChangeCounts, DifferenceCounts, EXTRA_ROWS_NOTE, Inheritance, PassProgress, Replicated,
+        Shortfall, Status, TableCounts, TableState, TableStatus, Verdict,
     },
     target_watch::{OtherWriter, TargetPosition, TargetWatch},
     urgency::Urgency,

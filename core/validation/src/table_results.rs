@@ -408,7 +408,7 @@ impl TableResults {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::{Gap, Omissions, Verdict};
+    use crate::record::{Omissions, Shortfall, Verdict};
 
     #[test]
     fn only_a_scan_that_stores_extra_rows_accounts_for_another_writer() {
@@ -440,7 +440,7 @@ mod tests {
 
     #[test]
     fn a_table_with_omissions_is_valid_only_if_its_counted_rows_are_intended() {
-        let pending = Verdict::Incomplete(Gap::TablesPending);
+        let pending = Verdict::Incomplete(Shortfall::TablesPending);
         let verdict = |table_results: &TableResults| {
             let mut status = Status::default();
             table_results.summarize(&mut status);

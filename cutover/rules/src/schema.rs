@@ -5,9 +5,9 @@
 //! the same lookups. Spellings, names of keys, wider types and optional additions are no
 //! difference.
 //!
-//! A *repair* here is the ALTER TABLE clause that removes a difference in the target. It is taken
-//! from the *translation*: the CREATE TABLE that the full copy would run. So there is no repair for
-//! what the target cannot have.
+//! A *correction* here is the ALTER TABLE clause that removes a difference in the target. It is
+//! taken from the *translation*: the CREATE TABLE that the full copy would run. So there is no
+//! correction for what the target cannot have.
 
 pub mod alteration;
 mod columns;
@@ -26,7 +26,7 @@ use crate::tokens::Dialects;
 /// columns.
 pub struct Shard {
     pub table: ShownTable,
-    /// `None`: differences get no repair, and no substitute of a type or collation is accepted.
+    /// `None`: differences get no correction, and no substitute of a type or collation is accepted.
     pub translation: Option<ShownTable>,
     pub dialects: Dialects,
     /// The columns that routes add in the target. Its keys may contain them.
@@ -38,8 +38,8 @@ pub struct Shard {
 pub struct SchemaDifference {
     /// Continues "the target's table …", such as ``lacks KEY `a` (`a`)``.
     pub text: String,
-    /// Clauses of ALTER TABLE. Empty if the target cannot be repaired.
-    pub repair: Vec<String>,
+    /// Clauses of ALTER TABLE. Empty if the target cannot be corrected.
+    pub correction: Vec<String>,
 }
 
 /// What `target` lacks of any shard, and the restrictions that it has beyond every shard.
@@ -62,7 +62,10 @@ pub fn differences(shards: &[Shard], target: &ShownTable) -> Vec<SchemaDifferenc
         ]
         .concat()
         {
-            if !found.iter().any(|known| known.text == loss.text && known.repair == loss.repair) {
+            if !found
+                .iter()
+                .any(|known| known.text == loss.text && known.correction == loss.correction)
+            {
                 found.push(loss);
             }
         }
@@ -71,10 +74,10 @@ pub fn differences(shards: &[Shard], target: &ShownTable) -> Vec<SchemaDifferenc
     found
 }
 
-/// The ALTER TABLE with all repairs, on one line. `None` if there is none.
-pub fn repair(table: &TableName, differences: &[SchemaDifference]) -> Option<String> {
+/// The ALTER TABLE with all corrections, on one line. `None` if there is none.
+pub fn correction(table: &TableName, differences: &[SchemaDifference]) -> Option<String> {
     let mut clauses: Vec<&str> = Vec::new();
-    for clause in differences.iter().flat_map(|it| &it.repair) {
+    for clause in differences.iter().flat_map(|it| &it.correction) {
         if !clauses.contains(&clause.as_str()) {
             clauses.push(clause);
         }
@@ -97,7 +100,7 @@ fn options(shard: &Shard, target: &ShownTable) -> Vec<SchemaDifference> {
     ];
     lost.into_iter()
         .filter(|it| it.1)
-        .map(|(text, _)| SchemaDifference { text: text.to_owned(), repair: Vec::new() })
+        .map(|(text, _)| SchemaDifference { text: text.to_owned(), correction: Vec::new() })
         .collect()
 }
 
@@ -117,6 +120,6 @@ fn numbering(shard: &Shard, target: &ShownTable) -> Option<SchemaDifference> {
             describe(&other),
             describe(&own)
         ),
-        repair: Vec::new(),
+        correction: Vec::new(),
     })
 }

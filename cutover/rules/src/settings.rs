@@ -4,11 +4,11 @@
 //! larger limit or a more lenient check is no difference.
 //!
 //! The cutover's checklist reports these differences. `self` and `own` are the source, and `other`
-//! is the target. A *probe* here is a condition that both servers evaluate.
+//! is the target.
 
 mod application;
+mod behaviour;
 pub mod charsets;
-mod probes;
 mod timestamps;
 mod variables;
 
@@ -19,7 +19,7 @@ use dm_model::{Product, quoting::definition_literal};
 
 pub use self::{
     application::{ApplicationSql, Use},
-    probes::TIME_ZONE_TABLES,
+    behaviour::TIME_ZONE_TABLES,
 };
 
 /// Modes that only refuse statements. The target may lack them.
@@ -44,8 +44,8 @@ pub struct Settings {
     pub connection_collation: String,
     /// The status variable `Max_used_connections`.
     pub n_peak_connections: u64,
-    /// Those of [`ApplicationSql::probes`] that are true.
-    pub passed_probes: BTreeSet<String>,
+    /// Those of [`ApplicationSql::test_conditions`] that are true.
+    pub true_conditions: BTreeSet<String>,
     /// Those of the sources' [modes](Self::modes) that this server does not know.
     pub refused_modes: BTreeSet<String>,
 }
@@ -122,7 +122,7 @@ impl Settings {
         found.extend(self.init_connect(target));
         found.extend(target.optimistic_transactions());
         found.extend(target.variables.keys().filter_map(|name| self.variable(target, name, usage)));
-        found.extend(self.failed_probes(target, &usage.sql));
+        found.extend(self.failed_tests(target, &usage.sql));
         found.extend(self.null_timestamps(target, &usage.sql));
         found.retain(|difference| !usage.is_return || difference.used != Use::Undetermined);
 
@@ -331,7 +331,7 @@ mod tests {
             offsets_seconds: vec![0, 0],
             connection_collation: "utf8mb4_general_ci".to_owned(),
             n_peak_connections: 100,
-            passed_probes: BTreeSet::new(),
+            true_conditions: BTreeSet::new(),
             refused_modes: ["ORACLE".to_owned()].into(),
         }
     }
@@ -403,7 +403,7 @@ mod tests {
 
             let source = Settings {
                 product: Product::MariaDb,
-                passed_probes: sql.probes().into_iter().collect(),
+                true_conditions: sql.test_conditions().into_iter().collect(),
                 ..server("group_concat_max_len=9")
             };
             let usage = Usage { sql, ..Usage::default() };

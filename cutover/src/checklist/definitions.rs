@@ -191,7 +191,9 @@ pub(crate) async fn execute_definition(
         // test is `a_second_statement_never_runs` in `tests/cases/cutover_checklist/hostile.rs`.
         Err(error) if error.number() == Some(NOT_PREPARABLE) => {
             match server.execute_prepared(&format!("{sql}\n;DO 0")).await {
-                Err(probe) if probe.number() == Some(SYNTAX_ERROR) => server.execute(sql).await,
+                Err(rejection) if rejection.number() == Some(SYNTAX_ERROR) => {
+                    server.execute(sql).await
+                }
                 Ok(()) | Err(_) => Err(error),
             }
         }

@@ -1,10 +1,9 @@
 //! The checklist item Schema: compares each target table's definition with those of its source
 //! tables, and reports the differences.
 //!
-//! A *repair* in this file is the ALTER TABLE that removes a table's differences in the target. DM
-//! only prints it for the operator; it is unrelated to the repair of rows in a rollback. A `Shard`
-//! is any source table, whether or not it is merged, and a `ShownTable` is a parsed SHOW CREATE
-//! TABLE.
+//! A *correction* in this file is the ALTER TABLE that removes a table's differences in the target.
+//! DM only prints it for the operator. A `Shard` is any source table, whether or not it is merged,
+//! and a `ShownTable` is a parsed SHOW CREATE TABLE.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,14 +32,14 @@ use crate::{
     checklist::{dialects, is_return, problem::ChecklistProblem, script_command},
 };
 
-/// With more tables to repair, they share one finding, and the fix is the script.
+/// With more tables to correct, they share one finding, and the fix is the script.
 const MAX_SEPARATE_TABLES: usize = 5;
 
 /// The outcome of the comparison.
 pub(crate) struct Schema {
     pub(crate) item: Item,
-    /// The script with all repairs, and a comment for each table that has none.
-    pub(crate) repairs: Vec<Section>,
+    /// The script with all corrections, and a comment for each table that has none.
+    pub(crate) corrections: Vec<Section>,
     /// The collation of each text column: in its source, and in the target.
     pub(crate) collations: BTreeSet<(String, String)>,
     pub(crate) affected: Affected,
@@ -76,16 +75,16 @@ enum Translation {
 
 pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Result<Schema> {
     let mut comparison = Comparison::new(migration).await?;
-    let mut repairs = Vec::new();
+    let mut corrections = Vec::new();
     let mut others = Vec::new();
     let mut unparsed = Vec::new();
 
-    // The differences without a repair, of which `others` names only the first for each table.
+    // The differences without a correction, of which `others` names only the first for each table.
     let mut unabridged = Vec::new();
     let mut children: BTreeMap<TableName, BTreeSet<&TableName>> = BTreeMap::new();
 
     for (key, table) in &inventory.tables {
-        // The table is in a shard-DDL lock, and a repair would break the DDL that the lock runs
+        // The table is in a shard-DDL lock, and a correction would break the DDL that the lock runs
         // later.
         if inventory.locked.contains(key) {
             continue;
@@ -121,10 +120,10 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
             )
         };
 
-        let sql = schema::repair(&table.name, &found);
+        let sql = schema::correction(&table.name, &found);
         let (fixed, left): (Vec<_>, Vec<_>) =
-            found.into_iter().partition(|it| sql.is_some() && !it.repair.is_empty());
-        repairs.extend(sql.map(|sql| Section {
+            found.into_iter().partition(|it| sql.is_some() && !it.correction.is_empty());
+        corrections.extend(sql.map(|sql| Section {
             title: describe(&fixed),
             statements: vec![sql],
             refusal: None,
@@ -159,16 +158,16 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
             )
             .about(&section.statements)
     };
-    findings.extend(repairs.iter().take(MAX_SEPARATE_TABLES + 1).map(separate));
+    findings.extend(corrections.iter().take(MAX_SEPARATE_TABLES + 1).map(separate));
 
     // A finding has no command if its statement is too long or not safe to paste. The script has
     // it.
     if findings.len() > MAX_SEPARATE_TABLES || findings.iter().any(|it| it.command.is_empty()) {
-        let differences = short_list_of_clauses(repairs.iter().map(|it| &it.title));
+        let differences = short_list_of_clauses(corrections.iter().map(|it| &it.title));
         findings = vec![
             ChecklistProblem::Schema { differences }
                 .blocks([script_command(migration, "schema")])
-                .about(repairs.iter().flat_map(|it| &it.statements)),
+                .about(corrections.iter().flat_map(|it| &it.statements)),
         ];
     }
 
@@ -180,7 +179,7 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
         );
     }
 
-    repairs.extend(
+    corrections.extend(
         others
             .into_iter()
             .map(|it| Section { title: format!("No repair: {it}"), ..Section::default() }),
@@ -223,7 +222,7 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
             .with_evidence(format!("{n_compared} of {}", plural(inventory.tables.len(), "table")));
     }
 
-    Ok(Schema { item, repairs, collations: comparison.collations, affected })
+    Ok(Schema { item, corrections, collations: comparison.collations, affected })
 }
 
 impl Affected {
@@ -314,10 +313,10 @@ fn ids_in_tidb(
 
 impl<'a> Comparison<'a> {
     async fn new(migration: &'a Migration) -> Result<Self> {
-        let (target_facts, target) = Box::pin(probe(&migration.target)).await?;
+        let (target_facts, target) = Box::pin(read_capabilities(&migration.target)).await?;
         let mut sources = Vec::new();
         for source in &migration.sources {
-            let (facts, own) = Box::pin(probe(&source.config.from)).await?;
+            let (facts, own) = Box::pin(read_capabilities(&source.config.from)).await?;
             let translator = Translator::new(own, target.clone(), CollationPolicy::Loose)
                 .with_binary_columns(&source.config.binary_columns);
             sources.push((translator, dialects(&facts, &target_facts), facts.platform()));
@@ -447,9 +446,10 @@ impl<'a> Comparison<'a> {
     }
 }
 
-/// Reads a server's version and settings, and which DDL features it supports. Unrelated to the
-/// probe after a COMMIT.
-pub(crate) async fn probe(config: &DbConfig) -> dm_mysql::Result<(ServerFacts, Capabilities)> {
+/// Reads a server's version and settings, and which DDL features it supports.
+pub(crate) async fn read_capabilities(
+    config: &DbConfig,
+) -> dm_mysql::Result<(ServerFacts, Capabilities)> {
     let mut conn = Connector::new(config, Purpose::Check).connect().await?;
     let facts = dm_mysql::facts(&mut conn).await?;
     let found = capabilities::of_target(&mut conn, &facts).await?;

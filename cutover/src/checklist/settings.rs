@@ -3,7 +3,7 @@
 //!
 //! A difference blocks the cutover unless the application's SQL is known completely, and does not
 //! depend on it. That SQL is the recorded statements, and the definitions of tables, views and
-//! stored programs. A *probe* here is an SQL condition whose result shows how a server behaves.
+//! stored programs.
 
 pub(super) mod charsets;
 
@@ -135,17 +135,17 @@ pub(crate) async fn review(
         is_return: is_return(migration),
     };
 
-    let probes = usage.sql.probes();
+    let test_conditions = usage.sql.test_conditions();
     let now_seconds = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let mut server = migration.connect_target().await?;
-    let mut target = read(&mut server, now_seconds, &probes).await?;
+    let mut target = read(&mut server, now_seconds, &test_conditions).await?;
 
     let mut differences: Vec<SettingDifference> = Vec::new();
     let mut unknown = BTreeSet::new();
     let mut other_product = None;
 
     for source in &migration.sources {
-        let settings = read(&mut source.connect().await?, now_seconds, &probes).await?;
+        let settings = read(&mut source.connect().await?, now_seconds, &test_conditions).await?;
         target.refused_modes = refused_modes(&mut server, &settings).await?;
         other_product =
             other_product.or((settings.product != target.product).then_some(settings.product));
@@ -304,7 +304,7 @@ async fn refused_modes(target: &mut Inspector, source: &Settings) -> Result<BTre
 async fn read(
     server: &mut Inspector,
     now_seconds: u64,
-    probes: &[String],
+    test_conditions: &[String],
 ) -> dm_mysql::Result<Settings> {
     let variables: Vec<(String, Option<Vec<u8>>)> = server.query("SHOW GLOBAL VARIABLES").await?;
     let text =
@@ -315,13 +315,13 @@ async fn read(
     // The task's `session` may have set another collation.
     server.execute("SET NAMES utf8mb4, time_zone = @@global.time_zone, sql_mode = ''").await?;
 
-    let mut passed_probes = BTreeSet::new();
-    for condition in probes {
+    let mut true_conditions = BTreeSet::new();
+    for condition in test_conditions {
         let sql = format!("SELECT 1 FROM DUAL WHERE {condition}");
         if server.try_execute(&sql, "probe its behaviour").await?.is_none()
             && !server.query::<u8>(&sql).await?.is_empty()
         {
-            passed_probes.insert(condition.clone());
+            true_conditions.insert(condition.clone());
         }
     }
 
@@ -344,7 +344,7 @@ async fn read(
             .await?
             .concat(),
         n_peak_connections: peak.first().map_or(0, |(_, count)| *count),
-        passed_probes,
+        true_conditions,
         refused_modes: BTreeSet::new(),
     })
 }

@@ -16,7 +16,7 @@ use crate::{
 
 /// How often a table must be seen empty on one side only. Replication lag makes a busy queue look
 /// like that at times.
-const N_PROBES: usize = 8;
+const N_OBSERVATIONS: usize = 8;
 
 type Suspect<'a> = (&'a TargetTable, &'a ComparedTable);
 
@@ -35,8 +35,8 @@ pub(crate) async fn one_sided<'a>(
     });
 
     let mut is_confirmed = true;
-    for _ in 0..N_PROBES {
-        suspects = probe(proof, suspects).await?;
+    for _ in 0..N_OBSERVATIONS {
+        suspects = still_one_sided(proof, suspects).await?;
         if suspects.is_empty() {
             break;
         }
@@ -52,7 +52,10 @@ pub(crate) async fn one_sided<'a>(
 }
 
 /// Returns the suspects that are empty on exactly one side now.
-async fn probe<'a>(proof: &mut Proof, suspects: Vec<Suspect<'a>>) -> Result<Vec<Suspect<'a>>> {
+async fn still_one_sided<'a>(
+    proof: &mut Proof,
+    suspects: Vec<Suspect<'a>>,
+) -> Result<Vec<Suspect<'a>>> {
     let mut in_source = vec![false; suspects.len()];
     for (source_idx, server) in proof.sources.iter_mut().enumerate() {
         let mut idxs = Vec::new();

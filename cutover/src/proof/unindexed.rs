@@ -11,7 +11,7 @@
 //! All other requirements remain. The table still needs a current scan and no difference, and it is
 //! compared again after another writer or a diverged row.
 
-mod probe;
+mod timing;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,7 +23,7 @@ use dm_model::{TableName, human};
 use futures::future::try_join_all;
 use tokio::time::{Instant, sleep};
 
-pub(crate) use self::probe::slow_tables;
+pub(crate) use self::timing::slow_tables;
 use crate::{
     Inventory, Migration, Result, TargetTable,
     proof::{

@@ -92,8 +92,9 @@ impl<'a> Comparison<'a> {
         definitions: &'a Definitions<'a>,
         baseline: &BTreeSet<String>,
     ) -> Result<Self> {
-        let (_, of_source) = Box::pin(checklist::probe(&definitions.source.config.from)).await?;
-        let (_, of_target) = Box::pin(checklist::probe(&migration.target)).await?;
+        let (_, of_source) =
+            Box::pin(checklist::read_capabilities(&definitions.source.config.from)).await?;
+        let (_, of_target) = Box::pin(checklist::read_capabilities(&migration.target)).await?;
 
         let mut substitutes = Substitutes::default();
         for (database, collation) in &definitions.databases {

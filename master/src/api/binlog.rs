@@ -8,7 +8,7 @@
 use std::{sync::Arc, time::Duration};
 
 use dm_model::{BinlogPosition, SubtaskId, TaskName, UnitKind};
-use dm_mysql::{Connector, Purpose, probe};
+use dm_mysql::{Connector, Purpose, inquiry};
 use dm_precheck::gather::meta_tables;
 use dm_proto::{
     convert::lock_id,
@@ -233,7 +233,7 @@ async fn check_event(
     at: &BinlogPosition,
 ) -> Result<(), Error> {
     let source = Connector::new(&config_of(context, state, id)?.from, Purpose::Check);
-    let ask = async { probe::may_start_statement(&mut source.connect().await?, at).await };
+    let ask = async { inquiry::may_start_statement(&mut source.connect().await?, at).await };
     match tokio::time::timeout(SERVER_LIMIT, Box::pin(ask)).await {
         Ok(Ok(false)) => Err(Error::NoStatement { at: at.clone() }),
         Ok(_) | Err(_) => Ok(()),

@@ -17,7 +17,7 @@ use dm_workload::{Form, Sample, Settings, Sql, Workload};
 const DIGESTS: &str = "performance_schema.events_statements_summary_by_digest";
 
 /// Reads the source's digests, and adds a gap to `builder` for what the source does not record or
-/// show. The last argument of `add_gap` is the number of calls, or 0 if that is unknown.
+/// show. The last argument of `add_coverage_gap` is the number of calls, or 0 if that is unknown.
 pub(crate) async fn read(
     source: &Source,
     server: &mut Inspector,
@@ -26,7 +26,7 @@ pub(crate) async fn read(
     let mut workload = Workload::default();
     let id = source.id().to_string();
     if !server.is_on("performance_schema").await? {
-        builder.add_gap(Unchecked::PerformanceSchemaOff { source: id }, 0);
+        builder.add_coverage_gap(Unchecked::PerformanceSchemaOff { source: id }, 0);
         return Ok(workload);
     }
 
@@ -40,7 +40,7 @@ pub(crate) async fn read(
             .await?
             .statements_for(&[Duty::ReadDigests], &Databases::default())
             .concat();
-        builder.add_gap(Unchecked::DigestsDenied { source: id, grant }, 0);
+        builder.add_coverage_gap(Unchecked::DigestsDenied { source: id, grant }, 0);
         return Ok(workload);
     }
 
@@ -93,7 +93,7 @@ pub(crate) async fn read(
     };
 
     if server.read_rows(&sql, record).await? == 0 {
-        builder.add_gap(Unchecked::NoDigests { source: id }, 0);
+        builder.add_coverage_gap(Unchecked::NoDigests { source: id }, 0);
     }
 
     // Calls of prepared statements are a gap. `Com_stmt_execute` also counts `Com_execute_sql`, the
@@ -103,7 +103,7 @@ pub(crate) async fn read(
     let count =
         |name| counters.iter().find(|counter| counter.0 == name).map_or(0, |counter| counter.1);
     if let n_calls @ 1.. = count("Com_stmt_execute").saturating_sub(count("Com_execute_sql")) {
-        builder.add_gap(Unchecked::PreparedStatements, n_calls);
+        builder.add_coverage_gap(Unchecked::PreparedStatements, n_calls);
     }
 
     Ok(workload)

@@ -120,12 +120,12 @@ async fn check_workload(
 
     if request.workload.is_none() {
         for name in &request.proxied.silent {
-            builder.add_gap(Unchecked::SilentProxy { name: name.clone() }, 0);
+            builder.add_coverage_gap(Unchecked::SilentProxy { name: name.clone() }, 0);
         }
 
         for (name, ago) in &request.proxied.restarted {
             if *ago < RESTART_MATTERS_FOR {
-                builder.add_gap(
+                builder.add_coverage_gap(
                     Unchecked::RestartedProxy { name: name.clone(), ago: human::duration(*ago) },
                     0,
                 );
@@ -177,6 +177,6 @@ async fn check_workload(
 
 fn add_omitted(workload: &Workload, builder: &mut ReportBuilder) {
     if workload.n_omitted_calls() > 0 {
-        builder.add_gap(Unchecked::TooManyKinds, workload.n_omitted_calls());
+        builder.add_coverage_gap(Unchecked::TooManyKinds, workload.n_omitted_calls());
     }
 }

@@ -258,18 +258,21 @@ impl Shared {
 
             match work {
                 Work::Unrelated => self.count(Tally::add_unrelated),
-                Work::Untried(reason) => self.count(|tally| tally.add_gap(reason, String::new())),
+                Work::Untried(reason) => {
+                    self.count(|tally| tally.add_coverage_gap(reason, String::new()))
+                }
                 Work::Send { trial, setup, source_latency } => {
                     match Box::pin(self.send(pool, &trial, &setup, reservation)).await {
                         Ok(outcome) => {
                             let outcome = outcome.after(source_latency);
                             self.count(|tally| tally.add(&trial, &setup, source_latency, outcome));
                         }
-                        Err(Failure::Refused(reason)) => {
-                            self.count(|tally| tally.add_gap(reason, setup.identity.user()))
-                        }
+                        Err(Failure::Refused(reason)) => self
+                            .count(|tally| tally.add_coverage_gap(reason, setup.identity.user())),
                         Err(failure @ (Failure::Unavailable(_) | Failure::Connection(_))) => {
-                            self.count(|tally| tally.add_gap(failure.to_string(), String::new()));
+                            self.count(|tally| {
+                                tally.add_coverage_gap(failure.to_string(), String::new())
+                            });
                         }
                     }
                 }

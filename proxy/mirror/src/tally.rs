@@ -49,7 +49,7 @@ impl Tally {
     }
 
     /// `refused_user` is empty unless a login has failed.
-    pub(crate) fn add_gap(&mut self, reason: String, refused_user: String) {
+    pub(crate) fn add_coverage_gap(&mut self, reason: String, refused_user: String) {
         let mut key = (reason, refused_user);
         if self.gaps.len() >= MAX_GAPS && !self.gaps.contains_key(&key) {
             key = ("one of many further reasons".to_owned(), String::new());
@@ -65,11 +65,13 @@ impl Tally {
         outcome: Outcome,
     ) {
         if let Outcome::Untried(reason) = outcome {
-            return self.add_gap(reason, String::new());
+            return self.add_coverage_gap(reason, String::new());
         }
         let Some(entry) = self.entry(trial) else {
-            return self
-                .add_gap(format!("the mirror already has {MAX_DIGESTS} digests"), String::new());
+            return self.add_coverage_gap(
+                format!("the mirror already has {MAX_DIGESTS} digests"),
+                String::new(),
+            );
         };
 
         entry.message.calls += 1;

@@ -60,7 +60,7 @@ pub struct SessionTracker {
     statements: Statements,
     footprint: Footprint,
     /// New names of temporary tables and locks since the server was last asked about those.
-    n_unprobed: usize,
+    n_unchecked: usize,
     diagnostics: Diagnostics,
     /// Valid until the next command.
     snapshot: Option<Snapshot>,
@@ -91,7 +91,7 @@ impl SessionTracker {
             transaction: Transaction::default(),
             statements: Statements::default(),
             footprint: Footprint::default(),
-            n_unprobed: 0,
+            n_unchecked: 0,
             diagnostics: Diagnostics::default(),
             snapshot: None,
             connection_id: None,

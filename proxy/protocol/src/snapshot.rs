@@ -192,7 +192,7 @@ async fn evaluate_valid<const N: usize>(
 }
 
 /// Asks the server whether the session has a temporary table or a lock.
-pub(crate) async fn probe(
+pub(crate) async fn check_resource(
     client: &mut Client<'_, impl Link>,
     resource: &Usage,
     escapes: Escapes,
@@ -215,17 +215,17 @@ pub(crate) async fn probe(
         Ok(or_absent(client.rows(&query).await.map(|rows| rows.iter().any(is_temporary)))?
             .then_some(pin))
     } else if let Usage::Lock(name) = resource {
-        probe_lock(client, name, escapes).await
+        check_lock(client, name, escapes).await
     } else {
         Ok(None)
     }
 }
 
 /// MySQL converts a lock's name to UTF-8, and MariaDB compares its bytes in
-/// `character_set_connection`. So the probe repeats the client's literal. A binary one finds the
+/// `character_set_connection`. So the check repeats the client's literal. A binary one finds the
 /// lock of a stored program, whose text DM has read in UTF-8. The test is "a lock with a name in
 /// latin1" in `tests/cases/proxy_sessions/state/stories.txt`.
-async fn probe_lock(
+async fn check_lock(
     client: &mut Client<'_, impl Link>,
     name: &[u8],
     escapes: Escapes,
@@ -250,7 +250,7 @@ async fn probe_lock(
     Ok(None)
 }
 
-/// Takes an error by which a probe shows that the object does not exist for the answer `false`.
+/// Takes an error by which a check shows that the object does not exist for the answer `false`.
 fn or_absent(is_present: Result<bool, Error>) -> Result<bool, Error> {
     match is_present {
         // No such object, an impossible name, or no privilege, which a session's own temporary

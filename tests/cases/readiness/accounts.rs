@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use dm_tests::{Server, ServerKind, Version};
 use rand::{prelude::*, rngs::StdRng};
 
-use super::differential::{Probe, cut_over, expect_reported, observe, seeds};
+use super::differential::{Experiment, cut_over, expect_reported, observe, seeds};
 use crate::cutover::fixture::{Environment, UTF8};
 
 const HOSTS: [&str; 8] = [
@@ -100,12 +100,12 @@ impl User {
         format!("`{}`@", self.name)
     }
 
-    fn logins(&self) -> Vec<Probe> {
+    fn logins(&self) -> Vec<Experiment> {
         let mut passwords = vec!["one", "two", TENANT];
         let creations = [&self.in_source, &self.in_target].map(|sql| sql.concat()).concat();
         passwords.retain(|password| creations.contains(&format!("'{password}'")));
 
-        let login = |password: &str, from| Probe {
+        let login = |password: &str, from| Experiment {
             subject: self.subject(),
             user: self.name.clone(),
             password: password.to_owned(),
@@ -177,37 +177,37 @@ async fn compare(kind: ServerKind, target: Version) -> Result<()> {
     expect_reported(&tenants, &of_tenants, &observe(&env.target, &tenants).await?, &[])?;
 
     let admitted = tokio::try_join!(observe(source, &logins), observe(&env.target, &logins))?;
-    let mut probes = Vec::new();
+    let mut experiments = Vec::new();
     for ((login, before), after) in logins.iter().zip(admitted.0).zip(admitted.1) {
         if before.is_ok() || after.is_ok() {
-            probes.extend(STATEMENTS.map(|statements| Probe {
+            experiments.extend(STATEMENTS.map(|statements| Experiment {
                 statements: statements.iter().map(|sql| (*sql).to_owned()).collect(),
                 ..login.clone()
             }));
         }
     }
 
-    let before = observe(source, &probes).await?;
+    let before = observe(source, &experiments).await?;
     let mut findings = cut_over(env, "shop", "--block accounts --no-reverse --stop-others").await?;
 
-    // The probes use only the migrated database, so such a finding must not excuse a change.
+    // The experiments use only the migrated database, so such a finding must not excuse a change.
     findings.retain(|text| !text.contains("a database that is created later"));
     let (after, former) =
-        tokio::try_join!(observe(&env.target, &probes), observe(source, &probes))?;
+        tokio::try_join!(observe(&env.target, &experiments), observe(source, &experiments))?;
     println!("{}", findings.join("\n"));
 
     // No finding excuses these.
     let mut breaches = Vec::new();
-    for ((probe, after), former) in probes.iter().zip(&after).zip(former) {
-        if former.is_ok() && !probe.statements[0].starts_with("SELECT") {
-            breaches.push(format!("the former source takes a write: {probe:?}"));
+    for ((experiment, after), former) in experiments.iter().zip(&after).zip(former) {
+        if former.is_ok() && !experiment.statements[0].starts_with("SELECT") {
+            breaches.push(format!("the former source takes a write: {experiment:?}"));
         }
-        if after.is_ok() && probe.password == TENANT {
-            breaches.push(format!("a tenant has access: {probe:?}"));
+        if after.is_ok() && experiment.password == TENANT {
+            breaches.push(format!("a tenant has access: {experiment:?}"));
         }
     }
 
-    let n_changed = expect_reported(&probes, &before, &after, &findings);
+    let n_changed = expect_reported(&experiments, &before, &after, &findings);
     ensure!(breaches.is_empty(), "{}\n{n_changed:?}", breaches.join("\n"));
     let n_changed = n_changed?;
 
@@ -215,13 +215,14 @@ async fn compare(kind: ServerKind, target: Version) -> Result<()> {
     let reported: Vec<_> =
         users.iter().filter(is_reported).map(|user| user.name.as_str()).collect();
     let is_unchanged = |name: &&&str| {
-        let mut outcomes = probes.iter().zip(before.iter().zip(&after));
-        outcomes
-            .all(|(probe, (before, after))| probe.user != **name || before.is_ok() == after.is_ok())
+        let mut outcomes = experiments.iter().zip(before.iter().zip(&after));
+        outcomes.all(|(experiment, (before, after))| {
+            experiment.user != **name || before.is_ok() == after.is_ok()
+        })
     };
     let unchanged: Vec<_> = reported.iter().filter(is_unchanged).collect();
-    println!("{n_changed} of {} probes changed", probes.len());
-    println!("{} users have findings; no probe changed for {unchanged:?}", reported.len());
+    println!("{n_changed} of {} experiments changed", experiments.len());
+    println!("{} users have findings; no experiment changed for {unchanged:?}", reported.len());
 
     // A checklist that blocks everything would pass, too.
     ensure!(!reported.contains(&"plain") && !reported.contains(&"heir"));

@@ -18,7 +18,7 @@ const ACCESS_DENIED: u16 = 1045;
 
 /// One session.
 #[derive(Debug, Clone)]
-pub(super) struct Probe {
+pub(super) struct Experiment {
     /// A finding that excuses a change contains this text.
     pub(super) subject: String,
     pub(super) user: String,
@@ -37,15 +37,15 @@ pub(super) fn seeds(n_seeds: u64) -> Vec<u64> {
     (first..first + n_seeds).collect()
 }
 
-pub(super) async fn observe(server: &Server, probes: &[Probe]) -> Result<Vec<Outcome>> {
+pub(super) async fn observe(server: &Server, experiments: &[Experiment]) -> Result<Vec<Outcome>> {
     let mut outcomes = Vec::new();
-    for probe in probes {
+    for experiment in experiments {
         // The client library cannot bind its socket, so a relay does that.
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
-        let opts = OptsBuilder::from_opts(server.opts_as(&probe.user, &probe.password))
+        let opts = OptsBuilder::from_opts(server.opts_as(&experiment.user, &experiment.password))
             .tcp_port(listener.local_addr()?.port());
         let socket = TcpSocket::new_v4()?;
-        socket.bind((probe.from, 0).into())?;
+        socket.bind((experiment.from, 0).into())?;
         let mut upstream = socket.connect((Ipv4Addr::LOCALHOST, server.port()).into()).await?;
 
         let mut relay = JoinSet::new();
@@ -55,7 +55,7 @@ pub(super) async fn observe(server: &Server, probes: &[Probe]) -> Result<Vec<Out
             copy_bidirectional(&mut client, &mut upstream).await
         });
 
-        outcomes.push(match run(opts, &probe.statements).await {
+        outcomes.push(match run(opts, &experiment.statements).await {
             Err(mysql_async::Error::Server(error)) => Err(error.code),
             // MySQL asks for a random plugin if it has no account for the client.
             Err(mysql_async::Error::Driver(DriverError::UnknownAuthPlugin { .. })) => {
@@ -86,20 +86,20 @@ pub(super) async fn cut_over(env: &Environment, task: &str, flags: &str) -> Resu
     Ok(texts)
 }
 
-/// Returns how many probes have changed. Another error number is no change.
+/// Returns how many experiments have changed. Another error number is no change.
 pub(super) fn expect_reported(
-    probes: &[Probe],
+    experiments: &[Experiment],
     before: &[Outcome],
     after: &[Outcome],
     findings: &[String],
 ) -> Result<usize> {
     let mut n_changed = 0;
     let mut missed = Vec::new();
-    for ((probe, before), after) in probes.iter().zip(before).zip(after) {
+    for ((experiment, before), after) in experiments.iter().zip(before).zip(after) {
         if before.as_ref().ok() != after.as_ref().ok() {
             n_changed += 1;
-            if !findings.iter().any(|text| text.contains(&probe.subject)) {
-                missed.push(format!("{probe:?}: {before:?}, then {after:?}"));
+            if !findings.iter().any(|text| text.contains(&experiment.subject)) {
+                missed.push(format!("{experiment:?}: {before:?}, then {after:?}"));
             }
         }
     }

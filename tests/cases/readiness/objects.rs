@@ -8,7 +8,7 @@ use dm_tests::{Server, Version};
 use mysql_async::prelude::Queryable;
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
-use super::differential::{Probe, cut_over, expect_reported, observe, seeds};
+use super::differential::{Experiment, cut_over, expect_reported, observe, seeds};
 use crate::cutover::fixture::Environment;
 
 const N_OBJECTS: usize = 40;
@@ -39,7 +39,7 @@ struct Application<'a> {
     source: &'a Server,
     rng: StdRng,
     collations: Vec<&'a str>,
-    probes: Vec<Probe>,
+    experiments: Vec<Experiment>,
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -83,17 +83,17 @@ async fn try_seed(env: &Environment, seed: u64) -> Result<()> {
         source,
         rng: StdRng::seed_from_u64(seed),
         collations: [&COLLATIONS[..], &[own_collation; 3]].concat(),
-        probes: Vec::new(),
+        experiments: Vec::new(),
     };
     app.install(&env.target, own_call).await?;
 
-    let Application { name, probes, .. } = &app;
+    let Application { name, experiments, .. } = &app;
     let event = format!(
         "SELECT CONCAT(character_set_client, collation_connection, sql_mode, status) \
          FROM information_schema.events WHERE event_schema = '{name}'"
     );
     let event_before = source.text(&event).await?;
-    let before = observe(source, probes).await?;
+    let before = observe(source, experiments).await?;
     let n_working = before.iter().flatten().count();
     ensure!(n_working > N_OBJECTS / 2, "{before:?}");
 
@@ -104,8 +104,8 @@ async fn try_seed(env: &Environment, seed: u64) -> Result<()> {
     env.json(&format!("prepare {name} --yes --admin root --passwords passwords {flags}")).await?;
 
     let findings = cut_over(env, name, "").await?;
-    println!("seed {seed}: {n_working} of {} probes work; {findings:#?}", probes.len());
-    expect_reported(probes, &before, &observe(&env.target, probes).await?, &findings)?;
+    println!("seed {seed}: {n_working} of {} experiments work; {findings:#?}", experiments.len());
+    expect_reported(experiments, &before, &observe(&env.target, experiments).await?, &findings)?;
 
     if !is_tidb {
         ensure!(!findings.concat().contains("`portable"), "a context was not translated");
@@ -113,7 +113,7 @@ async fn try_seed(env: &Environment, seed: u64) -> Result<()> {
 
     env.move_application(&format!("rollback {name} --yes --watch 0s --max-downtime 60s"), &[])
         .await?;
-    expect_reported(probes, &before, &observe(source, probes).await?, &[])?;
+    expect_reported(experiments, &before, &observe(source, experiments).await?, &[])?;
     ensure!(source.text(&event).await? == event_before);
 
     // No task replicates after a rollback by comparison.
@@ -145,7 +145,7 @@ impl<'a> Application<'a> {
 
             // That finding names only the first of its views.
             if target.version() == Version::TIDB && collation.ends_with("_bin") {
-                "collation of the literals".clone_into(&mut self.probes[number - 10].subject);
+                "collation of the literals".clone_into(&mut self.experiments[number - 10].subject);
             }
         }
 
@@ -228,7 +228,7 @@ impl<'a> Application<'a> {
             "USE {}; SET NAMES utf8mb4 COLLATE utf8mb4_general_ci, sql_mode = ''; {usage}",
             self.name
         );
-        self.probes.push(Probe {
+        self.experiments.push(Experiment {
             subject: format!("`{name}`"),
             user: self.name.clone(),
             password: "x".to_owned(),

@@ -7,7 +7,7 @@ use dm_mysql::{
     Connector, Purpose, facts,
     replica::{DumpStart, Events},
     schema,
-    source::load::LoadProbe,
+    source::load::LoadMeter,
 };
 use dm_tests::{Server, ServerOptions, Version, subtask::LIMIT, wait};
 
@@ -48,7 +48,7 @@ async fn are_no_load(version: Version) -> Result<()> {
 
     wait::until("an idle source", LIMIT, || async {
         // MySQL's event scheduler is a running thread, too.
-        let n_running = LoadProbe::connect(&connector).await?.threads_running().await?;
+        let n_running = LoadMeter::connect(&connector).await?.threads_running().await?;
         Ok((n_running <= 1).then_some(()))
     })
     .await

@@ -11,7 +11,7 @@ use dm_tests::{
     subtask::{LIMIT, Run},
     wait,
 };
-use dm_validation::record::{DifferenceState, Gap, Status, TableState};
+use dm_validation::record::{DifferenceState, Shortfall, Status, TableState};
 use mysql_async::prelude::Queryable;
 
 /// Only the first pass runs by itself.
@@ -112,8 +112,10 @@ impl Records {
     /// Waits until all tables and all changes that the source has now are compared.
     pub(crate) async fn validated(&self, source: &Server) -> Result<Status> {
         let end = end_of_log(source).await?;
-        self.until("validation catches up", |it| it.gap(Some(&end)) <= Some(Gap::TablesNotCompared))
-            .await
+        self.until("validation catches up", |it| {
+            it.shortfall(Some(&end)) <= Some(Shortfall::TablesNotCompared)
+        })
+        .await
     }
 
     pub(crate) async fn run_pass(&self) -> Result<()> {
@@ -121,7 +123,7 @@ impl Records {
         self.until("a pass ends", |status| {
             status.min_pass >= pass
                 && status.finished_pass >= pass
-                && status.gap(None) != Some(Gap::TablesPending)
+                && status.shortfall(None) != Some(Shortfall::TablesPending)
         })
         .await
         .map(drop)

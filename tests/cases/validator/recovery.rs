@@ -192,7 +192,8 @@ async fn a_table_whose_scan_never_ends_does_not_block_the_passes_of_others() -> 
     lock.query_drop("LOCK TABLES app.busy WRITE").await?;
 
     let passes = async {
-        let pass = records.until("the DDL is noticed", |it| it.gap(None).is_some()).await?.pass;
+        let pass =
+            records.until("the DDL is noticed", |it| it.shortfall(None).is_some()).await?.pass;
         records.until("a later pass ends", |it| it.finished_pass > pass).await?;
         script(&pair.target, "DELETE FROM t").await?;
         let status = records.until("the damage is found", |it| it.differences.n_open == 1).await?;

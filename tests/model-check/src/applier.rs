@@ -214,12 +214,12 @@ impl Ownership {
             Stage::Ready | Stage::Resolving { .. } if applier.connection.is_none() => {
                 self.open(scenario, target, at)
             }
-            Stage::Resolving { attempt, lost_probes } => {
+            Stage::Resolving { attempt, n_lost_writes } => {
                 if !applier.is_alive(target) {
                     applier.abandon(target, InFlight::Nothing);
                     return Ok(StepOutcome::Continue);
                 }
-                self.probe(scenario, target, at, &attempt, lost_probes, true)
+                self.fencing_write(scenario, target, at, &attempt, n_lost_writes, true)
             }
             Stage::Ready => match (task.ddl_step(), &task) {
                 (Some(DdlStep::Execute { .. }), _) => Ok(self.send_ddl(scenario, target, at)),
@@ -256,16 +256,16 @@ impl Ownership {
                 applier.try_again(scenario.rules);
             }
             Stage::Answered => self.unanswered(target, at, &task, InFlight::Nothing),
-            Stage::Resolving { attempt, lost_probes } => {
+            Stage::Resolving { attempt, n_lost_writes } => {
                 let step_outcome =
-                    self.probe(scenario, target, at, &attempt, lost_probes, false)?;
+                    self.fencing_write(scenario, target, at, &attempt, n_lost_writes, false)?;
                 if step_outcome != StepOutcome::Continue {
                     return Ok(step_outcome);
                 }
 
                 if let Some(applier) = self.tasks.get_mut(usize::from(at)).map(Arc::make_mut) {
                     applier.abandon(target, InFlight::Nothing);
-                    applier.stage = Stage::Resolving { attempt, lost_probes: lost_probes + 1 };
+                    applier.stage = Stage::Resolving { attempt, n_lost_writes: n_lost_writes + 1 };
                 }
             }
             Stage::Ready => {
@@ -454,18 +454,18 @@ impl Ownership {
 
     /// Rule 3: read the row under its lock, judge, write; the verdict counts when that write is
     /// acknowledged.
-    fn probe(
+    fn fencing_write(
         &mut self,
         scenario: &Scenario,
         target: &mut Target,
         at: u16,
         attempt: &Attempt,
-        lost_probes: u64,
+        n_lost_writes: u64,
         answered: bool,
     ) -> Result<StepOutcome, String> {
         let rules = scenario.rules;
         let verdict =
-            rules.classify_unknown_commit(attempt, lost_probes, target.store.rows.get(&at));
+            rules.classify_unknown_commit(attempt, n_lost_writes, target.store.rows.get(&at));
         let committed = match &verdict {
             CommitVerdict::Committed { .. } => true,
             CommitVerdict::NotCommitted { .. } => false,
@@ -475,7 +475,7 @@ impl Ownership {
 
         target.commit_writes(Transaction {
             tag: None,
-            writes: vec![Write::Probe { applier: at, committed }],
+            writes: vec![Write::Fencing { applier: at, committed }],
         })?;
 
         if !answered {
@@ -510,7 +510,7 @@ impl Ownership {
         let Some(applier) = self.tasks.get_mut(usize::from(at)).map(Arc::make_mut) else { return };
         let attempt = applier.attempt(epoch, task);
         applier.abandon(target, in_flight);
-        applier.stage = Stage::Resolving { attempt, lost_probes: 0 };
+        applier.stage = Stage::Resolving { attempt, n_lost_writes: 0 };
     }
 
     fn committed(&mut self, at: u16) {
@@ -649,7 +649,7 @@ impl Applier {
         if let Some(session) = self.connection.take() {
             target.abandon(session.connection, in_flight);
         }
-        self.stage = Stage::Resolving { attempt, lost_probes: 0 };
+        self.stage = Stage::Resolving { attempt, n_lost_writes: 0 };
     }
 
     /// The transaction is not in the target: from BEGIN again.
@@ -659,7 +659,8 @@ impl Applier {
             if rules.is(Mutant::ForgetsDdl) {
                 *run = DdlRun::new(None);
             } else if matches!(run.step(), DdlStep::Execute { .. }) {
-                // Its packet did not arrive, and the probe keeps it from being committed later.
+                // Its packet did not arrive, and the fencing write keeps it from being committed
+                // later.
                 run.answer(DdlAnswer::NotExecuted);
             }
         }

@@ -138,7 +138,7 @@ impl Rules {
     pub fn classify_unknown_commit(
         self,
         attempt: &Attempt,
-        lost_probes: u64,
+        n_lost_writes: u64,
         row: Option<&ProgressRow>,
     ) -> CommitVerdict {
         match row {
@@ -148,7 +148,7 @@ impl Rules {
             Some(row) if self.is(Mutant::UnknownIsSuccess) && row.epoch == attempt.epoch => {
                 CommitVerdict::Committed { row_version: row.row_version }
             }
-            row => dm_fence::classify_unknown_commit(attempt, lost_probes, row),
+            row => dm_fence::classify_unknown_commit(attempt, n_lost_writes, row),
         }
     }
 

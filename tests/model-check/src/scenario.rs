@@ -144,7 +144,7 @@ pub const FEWER_APPLIERS: Scenario = Scenario {
     ..BASE
 };
 
-/// COMMITs without an answer, probes without an answer, refused statements.
+/// COMMITs without an answer, fencing writes without an answer, refused statements.
 pub const UNKNOWN: Scenario = Scenario {
     name: "unknown commit",
     transactions: &[rows(&[1]), rows(&[2]), rows(&[1, 2])],

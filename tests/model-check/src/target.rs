@@ -57,8 +57,8 @@ pub enum Write {
         update: Option<FenceUpdate>,
         batch_crc: u32,
     },
-    /// The probe after a lost COMMIT.
-    Probe {
+    /// The fencing write after a lost COMMIT.
+    Fencing {
         applier: u16,
         committed: bool,
     },
@@ -404,7 +404,7 @@ fn apply(store: &mut Store, write: Write) {
                 (row.row_version, row.batch_crc) = (row_version, Some(batch_crc));
             }
         }
-        Write::Probe { applier, committed } => {
+        Write::Fencing { applier, committed } => {
             if let Some(row) = store.rows.get_mut(&applier) {
                 row.row_version += 1;
                 if !committed {

@@ -30,7 +30,7 @@ pub enum Stage {
     /// COMMIT was sent and not answered.
     Resolving {
         attempt: Attempt,
-        lost_probes: u64,
+        n_lost_writes: u64,
     },
     /// The target executes the DDL.
     Executing(Attempt),

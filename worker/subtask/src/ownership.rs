@@ -260,7 +260,7 @@ async fn take_target(
 
 /// The target is not queried if another subtask has done so since `begun`.
 async fn ask_capabilities(target: &FenceTarget, begun: Instant) -> dm_mysql::Result<Capabilities> {
-    /// Subtasks that start together share the lists of collations and the probes of the parser.
+    /// Subtasks that start together share the lists of collations and the trials of the parser.
     static SUPPORTED: Answers<DbConfig, Capabilities> = Answers::new();
 
     let ask = Box::pin(async {

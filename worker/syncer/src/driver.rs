@@ -29,7 +29,7 @@ use std::{
 
 use dm_feed::log_error;
 use dm_fence::{Intent, StreamId};
-use dm_insight::profile::{Probe, Wait};
+use dm_insight::profile::{QueueSample, Wait};
 use dm_model::{Location, TableName, UnixMillis, error::Retry};
 use dm_mysql::session_setup::foreign_key_checks;
 use dm_replication::{
@@ -222,7 +222,7 @@ impl Driver {
 
     async fn run(mut self, stop: Stop) {
         let outcome = self.run_event_loop(&stop).await;
-        self.mark_probed(None);
+        self.mark_sampled(None);
         self.show(None);
         let end = StreamEnd {
             outcome,
@@ -279,25 +279,27 @@ impl Driver {
                 DriverEvent::Tick => {
                     self.feed(Input::Tick)?;
 
-                    // A probe is a snapshot of the queues, from which `dmctl explain` determines
-                    // the bottleneck. If that is the target, the sampler asks it for the reason.
-                    let mut probe = self.meter.probe(self.engine.probe(), self.binlog.n_queued());
-                    probe.statement = sampler.take();
+                    // A queue sample is a snapshot of the queues, from which `dmctl explain`
+                    // determines the bottleneck. If that is the target, the sampler asks it for the
+                    // reason.
+                    let mut queue_sample =
+                        self.meter.queue_sample(self.engine.queue_sample(), self.binlog.n_queued());
+                    queue_sample.statement = sampler.take();
                     if let Some(batch) = self.meter.oldest_batch()
                         && self.awaits_target()
                     {
                         sampler.request(batch, &self.ownership, &self.tasks);
                     }
 
-                    activity.observe(&probe, &self.engine.counters());
+                    activity.observe(&queue_sample, &self.engine.counters());
 
                     if activity.is_idle() && self.stream == StreamId::MAIN {
                         let [ticks, _] = &mut timers;
                         ticks.reset_after(IDLE_TICK);
                     }
 
-                    self.show(Some(Box::new(probe)));
-                    self.mark_probed(Some(clock::wall()));
+                    self.show(Some(Box::new(queue_sample)));
+                    self.mark_sampled(Some(clock::wall()));
                 }
                 DriverEvent::ReportDue => self.show(None),
                 DriverEvent::Binlog(ConnectionEvent::OpenDue) => {
@@ -556,14 +558,14 @@ impl Driver {
         self.lookups.ask(lookup, &self.tasks);
     }
 
-    /// Reports the stream's status. Only a timer tick has a `probe`.
-    fn show(&self, probe: Option<Box<Probe>>) {
+    /// Reports the stream's status. Only a timer tick has a `queue_sample`.
+    fn show(&self, queue_sample: Option<Box<QueueSample>>) {
         let waits = TargetWaits {
             running_ddls: self.appliers.running_ddls().texts(),
             long_ddls: self.engine.long_ddls(&self.appliers.running_ddls().older_than(LONG_DDL)),
             cascade: self.appliers.running_cascade().map(Box::new),
             has_slow_batch: self.appliers.has_batch_older_than(LONG_DDL),
-            probe,
+            queue_sample,
         };
         self.notify(StreamEvent::Status { status: Box::new(self.engine.status()), waits });
     }
@@ -578,12 +580,12 @@ impl Driver {
     /// Records when the main stream last handled a tick; `None` when it ends. This writes to the
     /// status directly. The receiver of stream events may be waiting for the target, and the delay
     /// would look like a busy worker.
-    fn mark_probed(&self, time: Option<UnixMillis>) {
+    fn mark_sampled(&self, time: Option<UnixMillis>) {
         self.ownership.context.cell.update(|view| {
             if let Some(sync) = view.replication_mut()
                 && self.stream == StreamId::MAIN
             {
-                sync.probed_at = time;
+                sync.sampled_at = time;
                 view.is_relayed = self.binlog.is_relayed();
             }
         });

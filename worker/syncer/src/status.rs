@@ -175,7 +175,7 @@ pub(super) fn show(
         },
         safe_mode: status.safe_mode,
         prepared: status.prepared.clone(),
-        probed_at: cell.replication().and_then(|sync| sync.probed_at),
+        sampled_at: cell.replication().and_then(|sync| sync.sampled_at),
         ..SyncView::default()
     };
 

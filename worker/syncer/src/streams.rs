@@ -55,7 +55,7 @@ use dm_subtask::{
 use tokio::{sync::mpsc, time::sleep};
 
 use self::{
-    catch_up::CatchUpPass,
+    catch_up::Lap,
     check::{Checks, missing_columns},
     commands::UserCommands,
     control::{ControlConnection, StoredStream},
@@ -106,8 +106,8 @@ pub(super) struct Streams {
     /// the state is reloaded from the target.
     first: Option<StoredStream>,
     running: RunningStreams,
-    /// Each catch-up stream's current pass.
-    passes: BTreeMap<StreamId, CatchUpPass>,
+    /// Each catch-up stream's current lap.
+    laps: BTreeMap<StreamId, Lap>,
     commands: UserCommands,
     totals: Totals,
     last_shown: Option<view::LastShown>,
@@ -235,7 +235,7 @@ impl Streams {
                 unfinished,
             }),
             running: RunningStreams::new(),
-            passes: BTreeMap::new(),
+            laps: BTreeMap::new(),
             commands: UserCommands::new(ownership.context.desired.clone(), begin.last_command),
             last_shown: None,
             totals: Totals::new(clock::monotonic_ms()),
@@ -491,7 +491,7 @@ impl Streams {
         self.running.close(stream).await;
         self.note_all();
         self.running.remove(stream);
-        self.passes.remove(&stream);
+        self.laps.remove(&stream);
         self.rounds.forget_pause(stream);
     }
 

@@ -2,25 +2,25 @@
 //! rows from their merged tables.
 //!
 //! It runs beside replication, whatever the mode of validation is, and learns everything from the
-//! meta tables. Each iteration advances every `pass` by the step that [`dm_merge::sweep`] chooses:
-//! `marked` deletes by the shard column, and `proof` executes the rule of [`dm_validation::sweep`].
-//! A failure only delays the departures, and is stored with them. A new owner begins each pass
-//! again.
+//! meta tables. Each iteration advances every `traversal` by the step that [`dm_merge::sweep`]
+//! chooses: `marked` deletes by the shard column, and `proof` executes the rule of
+//! [`dm_validation::sweep`]. A failure only delays the departures, and is stored with them. A new
+//! owner begins each traversal again.
 //!
-//! A *pass* is here one walk through a merged table, not a pass of validation. A shard's *mark* is
+//! A *traversal* is here one walk through a merged table. A shard's *mark* is
 //! its value of the column that names each row's shard. Without one, the sweep must *prove* that no
 //! present shard has a row's key (internals/validation.md, "The sweep").
 
 mod deletion;
 mod extra_rows;
 mod marked;
-mod pass;
 mod permits;
 mod proof;
 mod routes;
 mod run;
 mod survey;
 mod target_window;
+mod traversal;
 mod window;
 
 use std::{sync::Arc, time::Duration};
@@ -32,7 +32,7 @@ use dm_store::fence::FenceTarget;
 use tokio::time::sleep;
 use tracing::warn;
 
-use self::{pass::Pass, run::Run};
+use self::{run::Run, traversal::Traversal};
 use crate::{error::Result, job::catch_panic, session::standby, subtask::Subtask};
 
 const BACKOFF: ExponentialBackoff =
@@ -59,15 +59,15 @@ pub async fn sweep(
     }
 }
 
-/// Returns when the task has no pending departure. The passes last only as long as the connection
-/// to the meta tables, because another target server may lack their deletions.
+/// Returns when the task has no pending departure. The traversals last only as long as the
+/// connection to the meta tables, because another target server may lack their deletions.
 async fn sweep_pending(
     subtask: &Arc<Subtask>,
     fence: &FenceTarget,
     announce: &(dyn Fn(Swept) + Send + Sync),
 ) -> Result<()> {
     let mut run = Box::pin(Run::connect(subtask, fence, announce)).await?;
-    let mut passes: Vec<Pass> = Vec::new();
+    let mut traversals: Vec<Traversal> = Vec::new();
     let mut backoff = BACKOFF;
 
     loop {
@@ -77,22 +77,22 @@ async fn sweep_pending(
         }
 
         run.is_urgent = run.store.is_urgent().await?;
-        pass::assign(&mut passes, &run.routes, &records, run.ignores_case);
-        Box::pin(permits::obtain(&mut run, &mut passes)).await?;
+        traversal::assign(&mut traversals, &run.routes, &records, run.ignores_case);
+        Box::pin(permits::obtain(&mut run, &mut traversals)).await?;
 
-        let (by_mark, by_proof): (Vec<&mut Pass>, Vec<&mut Pass>) = passes
+        let (by_mark, by_proof): (Vec<&mut Traversal>, Vec<&mut Traversal>) = traversals
             .iter_mut()
             .filter(|it| it.is_due())
             .partition(|it| it.sweep.method == Method::Mark);
-        for pass in by_mark {
-            let outcome = Box::pin(marked::advance(&mut run, pass)).await;
-            pass.outcome = Some(run.note(outcome));
+        for traversal in by_mark {
+            let outcome = Box::pin(marked::advance(&mut run, traversal)).await;
+            traversal.outcome = Some(run.note(outcome));
         }
         Box::pin(proof::advance(&mut run, by_proof)).await;
 
         let mut has_advanced = false;
-        for pass in &mut passes {
-            has_advanced |= Box::pin(run.conclude(pass)).await?;
+        for traversal in &mut traversals {
+            has_advanced |= Box::pin(run.conclude(traversal)).await?;
         }
 
         run.disconnect();

@@ -1,8 +1,8 @@
 //! Determines what limits a subtask that replicates the binlog, from its `Profile`: a summary of
 //! what the main stream has waited for in the last ten seconds.
 //!
-//! A *probe* here is the stream's periodic report of its queues to the profiler, not the UPDATE
-//! that resolves a lost COMMIT.
+//! A *queue sample* here is the stream's periodic report of its queues to the profiler, not the
+//! UPDATE that resolves a lost COMMIT.
 
 use std::time::Duration;
 
@@ -23,9 +23,9 @@ use crate::{
 
 /// A smaller lag needs no explanation: binlog timestamps have whole seconds.
 pub(super) const NORMAL_LAG: Duration = Duration::from_secs(3);
-/// A stream never blocks on I/O, so it misses its probes for this long only while it computes or
-/// waits for a CPU.
-const PROBE_OVERDUE: Duration = Duration::from_secs(3);
+/// A stream never blocks on I/O, so it misses its queue samples for this long only while it
+/// computes or waits for a CPU.
+const SAMPLE_OVERDUE: Duration = Duration::from_secs(3);
 /// A target transaction of this age is reported before it ends.
 const STALL: Duration = Duration::from_secs(5);
 /// Above these averages the target is the cause even if transactions also wait for each other.
@@ -52,8 +52,8 @@ pub struct Replication<'a> {
     /// Of the tables that are not detached.
     pub lag: Option<Duration>,
     pub profile: &'a Profile,
-    /// The time since the stream's last probe.
-    pub probe_age: Duration,
+    /// The time since the stream's last queue sample.
+    pub sample_age: Duration,
     /// A description of a DDL that the target is executing.
     pub running_ddl: Option<&'a str>,
     pub cascade: Option<&'a RunningCascade>,
@@ -148,7 +148,7 @@ impl Replication<'_> {
             return limited;
         }
 
-        let overloaded = (self.probe_age >= PROBE_OVERDUE).then_some((Wait::Decoder, 100));
+        let overloaded = (self.sample_age >= SAMPLE_OVERDUE).then_some((Wait::Decoder, 100));
         let Some((wait, percent)) = overloaded.or(self.profile.wait) else {
             let is_shrinking = matches!(self.profile.trend, Trend::Shrinking { .. });
             let cause = if is_shrinking { Cause::CatchingUp } else { Cause::Measuring };

@@ -1,24 +1,26 @@
-//! From probes to explanations.
+//! From queue samples to explanations.
 
 use dm_model::TableName;
 
 use super::*;
-use crate::profile::{Binlog, Probe, Profile, Profiler, ReaderState, StatementSample, TargetTimes};
+use crate::profile::{
+    Binlog, Profile, Profiler, QueueSample, ReaderState, StatementSample, TargetTimes,
+};
 
 const fn secs(n: u64) -> Duration {
     Duration::from_secs(n)
 }
 
-/// Each phase repeats its probe for some seconds.
-fn profile(phases: &[(u64, Probe, Binlog)], lag_at: fn(Duration) -> Duration) -> Profile {
+/// Each phase repeats its queue sample for some seconds.
+fn profile(phases: &[(u64, QueueSample, Binlog)], lag_at: fn(Duration) -> Duration) -> Profile {
     let mut profiler = Profiler::default();
     let mut now_ms = 0;
-    for (seconds, probe, binlog) in phases {
+    for (seconds, queue_sample, binlog) in phases {
         for _ in 0..seconds * 4 {
             now_ms += 250;
             profiler.record(
                 now_ms,
-                probe.clone(),
+                queue_sample.clone(),
                 *binlog,
                 Some(lag_at(Duration::from_millis(now_ms))),
             );
@@ -32,7 +34,7 @@ fn lagging(profile: &Profile) -> Replication<'_> {
     Replication {
         lag: Some(secs(60)),
         profile,
-        probe_age: Duration::ZERO,
+        sample_age: Duration::ZERO,
         running_ddl: None,
         cascade: None,
         blocked_on: None,
@@ -44,20 +46,20 @@ fn lagging(profile: &Profile) -> Replication<'_> {
     }
 }
 
-fn cause(phases: &[(u64, Probe, Binlog)]) -> Cause {
+fn cause(phases: &[(u64, QueueSample, Binlog)]) -> Cause {
     lagging(&profile(phases, |now| now)).explain().cause
 }
 
-fn reading(reader: ReaderState) -> Probe {
-    Probe { reader, n_appliers: 16, ..Probe::default() }
+fn reading(reader: ReaderState) -> QueueSample {
+    QueueSample { reader, n_appliers: 16, ..QueueSample::default() }
 }
 
-fn backlog(statements_ms: u64, commit_ms: u64) -> Probe {
+fn backlog(statements_ms: u64, commit_ms: u64) -> QueueSample {
     let statements = Duration::from_millis(statements_ms);
     let commits = Duration::from_millis(commit_ms);
     let times = TargetTimes { statements, commits, n_commits: 1, n_rows: 100 };
 
-    Probe {
+    QueueSample {
         last_read: 900,
         oldest_uncommitted: Some(1),
         n_ready: 800,
@@ -67,8 +69,8 @@ fn backlog(statements_ms: u64, commit_ms: u64) -> Probe {
     }
 }
 
-fn serial(probe: Probe) -> Probe {
-    Probe { n_ready: 0, n_dependent: 800, n_appliers_busy: 1, ..probe }
+fn serial(queue_sample: QueueSample) -> QueueSample {
+    QueueSample { n_ready: 0, n_dependent: 800, n_appliers_busy: 1, ..queue_sample }
 }
 
 #[test]
@@ -83,21 +85,25 @@ fn lag_between_rounds_needs_a_person_only_if_it_grows() {
 
 #[test]
 fn the_last_stage_with_a_queue_is_the_cause() {
-    for (probe, expected) in [
-        (Probe { is_ddl_running: true, ..serial(backlog(5, 1)) }, Cause::Ddl),
+    for (queue_sample, expected) in [
+        (QueueSample { is_ddl_running: true, ..serial(backlog(5, 1)) }, Cause::Ddl),
         (backlog(5, 30), Cause::TargetCommit),
         (backlog(30, 5), Cause::TargetStatements),
         (serial(backlog(5, 30)), Cause::HotRows),
         (serial(backlog(5, 900)), Cause::TargetCommit),
         (serial(backlog(3_000, 5)), Cause::TargetStatements),
-        (Probe { n_appliers: 1, ..serial(backlog(30, 5)) }, Cause::TargetStatements),
-        (Probe { oldest_batch_age: secs(8), ..serial(backlog(5, 1)) }, Cause::TargetStalled),
-        (Probe { oldest_batch_age: secs(6), ..backlog(5, 7_000) }, Cause::TargetCommit),
-        (Probe { oldest_uncommitted: Some(901), ..backlog(5, 1) }, Cause::WorkerCpu),
+        (QueueSample { n_appliers: 1, ..serial(backlog(30, 5)) }, Cause::TargetStatements),
+        (QueueSample { oldest_batch_age: secs(8), ..serial(backlog(5, 1)) }, Cause::TargetStalled),
+        (QueueSample { oldest_batch_age: secs(6), ..backlog(5, 7_000) }, Cause::TargetCommit),
+        (QueueSample { oldest_uncommitted: Some(901), ..backlog(5, 1) }, Cause::WorkerCpu),
         (reading(ReaderState::Starved), Cause::Source),
         (reading(ReaderState::Blocked), Cause::Waiting),
     ] {
-        assert_eq!(cause(&[(12, probe.clone(), Binlog::HasMore)]), expected, "{probe:?}");
+        assert_eq!(
+            cause(&[(12, queue_sample.clone(), Binlog::HasMore)]),
+            expected,
+            "{queue_sample:?}"
+        );
     }
 }
 
@@ -105,8 +111,9 @@ fn the_last_stage_with_a_queue_is_the_cause() {
 fn a_long_cascade_needs_a_person_only_if_it_waits_for_a_lock() {
     let cascade = crate::cascade::RunningCascade { table: TableName::new("s", "t"), n_rows: 9_000 };
     let explain = |sample| {
-        let probe = Probe { statement: Some(sample), oldest_batch_age: secs(60), ..backlog(5, 1) };
-        let profile = profile(&[(12, probe, Binlog::HasMore)], |now| now);
+        let queue_sample =
+            QueueSample { statement: Some(sample), oldest_batch_age: secs(60), ..backlog(5, 1) };
+        let profile = profile(&[(12, queue_sample, Binlog::HasMore)], |now| now);
         Replication { cascade: Some(&cascade), ..lagging(&profile) }.explain()
     };
 
@@ -133,8 +140,9 @@ fn a_lock_or_an_index_is_blamed_only_if_most_samples_show_it() {
         (&None, &None, Cause::TargetStalled),
     ] {
         let phases = [(9, mostly.clone()), (3, lately.clone())].map(|(seconds, statement)| {
-            let probe = Probe { oldest_batch_age: secs(8), statement, ..serial(backlog(5, 1)) };
-            (seconds, probe, Binlog::HasMore)
+            let queue_sample =
+                QueueSample { oldest_batch_age: secs(8), statement, ..serial(backlog(5, 1)) };
+            (seconds, queue_sample, Binlog::HasMore)
         });
         assert_eq!(cause(&phases), expected, "{mostly:?}, {lately:?}");
     }
@@ -142,8 +150,8 @@ fn a_lock_or_an_index_is_blamed_only_if_most_samples_show_it() {
 
 #[test]
 fn the_change_buffer_is_named_only_for_slow_statements_of_a_target_without_it() {
-    let is_named = |probe: Probe, lacks_change_buffering: bool| {
-        let profile = profile(&[(12, probe, Binlog::HasMore)], |now| now);
+    let is_named = |queue_sample: QueueSample, lacks_change_buffering: bool| {
+        let profile = profile(&[(12, queue_sample, Binlog::HasMore)], |now| now);
         Replication { lacks_change_buffering, ..lagging(&profile) }
             .explain()
             .advice
@@ -155,10 +163,10 @@ fn the_change_buffer_is_named_only_for_slow_statements_of_a_target_without_it() 
 }
 
 #[test]
-fn a_worker_that_is_too_busy_to_probe_is_busy() {
+fn a_worker_that_is_too_busy_to_sample_is_busy() {
     let stale = profile(&[(12, reading(ReaderState::Starved), Binlog::HasMore)], |now| now);
     assert_eq!(
-        Replication { probe_age: secs(4), ..lagging(&stale) }.explain().cause,
+        Replication { sample_age: secs(4), ..lagging(&stale) }.explain().cause,
         Cause::WorkerCpu
     );
 }
@@ -211,10 +219,10 @@ fn detached_tables_are_the_cause_only_if_the_others_keep_up() {
 
 #[test]
 fn many_inserts_at_a_rising_key_are_named_unless_replication_catches_up() {
-    let notes = |n_per_probe: u64, lag_at: fn(Duration) -> Duration| {
-        let rising_inserts = [(TableName::new("shop", "log"), n_per_probe)].into();
-        let probe = Probe { rising_inserts, ..reading(ReaderState::Starved) };
-        lagging(&profile(&[(20, probe, Binlog::Exhausted)], lag_at)).explain().notes.concat()
+    let notes = |n_per_sample: u64, lag_at: fn(Duration) -> Duration| {
+        let rising_inserts = [(TableName::new("shop", "log"), n_per_sample)].into();
+        let queue_sample = QueueSample { rising_inserts, ..reading(ReaderState::Starved) };
+        lagging(&profile(&[(20, queue_sample, Binlog::Exhausted)], lag_at)).explain().notes.concat()
     };
     assert!(notes(500, |_| secs(0)).contains("`shop.log=scattered`"));
     assert_eq!(notes(200, |_| secs(0)), "");

@@ -89,9 +89,9 @@ pub struct ProgressRow {
     /// Source time of the newest source transaction that was applied.
     pub src_ts: Option<UnixMillis>,
     pub slicing: Slicing,
-    /// Checksum of the last transaction's statements; `None` after a takeover and after a probe
-    /// that found a lost COMMIT not committed. It distinguishes a batch from a probe in
-    /// [`crate::classify_unknown_commit`].
+    /// Checksum of the last transaction's statements; `None` after a takeover and after a fencing
+    /// write that found a lost COMMIT not committed. It distinguishes a batch from a fencing write
+    /// in [`crate::classify_unknown_commit`].
     pub batch_crc: Option<u32>,
 }
 

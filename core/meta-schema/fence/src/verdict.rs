@@ -66,8 +66,8 @@ pub enum Breach {
 pub enum CommitVerdict {
     /// The transaction is in the target; the row carries this row_version now.
     Committed { row_version: u64 },
-    /// The transaction is not committed, and cannot commit once the probe is acknowledged; the row
-    /// carries this row_version now.
+    /// The transaction is not committed, and cannot commit once the fencing write is acknowledged;
+    /// the row carries this row_version now.
     NotCommitted { row_version: u64 },
     /// A later owner has the row. Nothing is known about the transaction; the new owner reads it
     /// from the rows.
@@ -77,12 +77,13 @@ pub enum CommitVerdict {
 }
 
 impl CommitVerdict {
-    /// How far the stored `row_version` is ahead of the owner's own count, once the probe that
-    /// follows this verdict is acknowledged. `None` for verdicts after which nothing is written.
+    /// How far the stored `row_version` is ahead of the owner's own count, once the fencing write
+    /// that follows this verdict is acknowledged. `None` for verdicts after which nothing is
+    /// written.
     ///
     /// `owner_row_version` is the owner's count before the transaction. The owner counts a
-    /// committed transaction, but no probe. So with a count of 23 and `Committed { row_version: 24
-    /// }`, the probe stores 25, the owner counts 24, and the result is 1.
+    /// committed transaction, but no fencing write. So with a count of 23 and `Committed {
+    /// row_version: 24 }`, the fencing write stores 25, the owner counts 24, and the result is 1.
     pub fn ahead(&self, owner_row_version: u64) -> Option<u64> {
         let (row_version, counted) = match self {
             Self::Committed { row_version } => (*row_version, owner_row_version + 1),
@@ -123,17 +124,18 @@ pub fn classify_update(
 /// Evaluates a lost COMMIT by the row, read FOR UPDATE on a new connection to the same target
 /// (rule 3).
 ///
-/// The verdict holds only after a *probe* in the same transaction was acknowledged. That is an
-/// UPDATE which increments the `row_version` that was just read, so that a delayed packet of the
+/// The verdict holds only after a *fencing write* in the same transaction was acknowledged. That is
+/// an UPDATE which increments the `row_version` that was just read, so that a delayed packet of the
 /// old connection can no longer pass the fence. It sets `batch_crc` to NULL if and only if the
 /// verdict is `NotCommitted`.
 ///
-/// The answer to a probe can be lost too. The caller then reads and classifies again, with
-/// `lost_probes` one higher. `batch_crc` shows whether the transaction or only probes have
-/// incremented the version; `internals/fence-on-servers.md`, "A lost probe", has an example.
+/// The answer to a fencing write can be lost too. The caller then reads and classifies again, with
+/// `n_lost_writes` one higher. `batch_crc` shows whether the transaction or only fencing writes
+/// have incremented the version; `internals/fence-on-servers.md`, "A lost fencing write", has an
+/// example.
 pub fn classify_unknown_commit(
     attempt: &Attempt,
-    lost_probes: u64,
+    n_lost_writes: u64,
     row: Option<&ProgressRow>,
 ) -> CommitVerdict {
     let Some(row) = row else {
@@ -157,16 +159,16 @@ pub fn classify_unknown_commit(
 
     match (moved, row.batch_crc) {
         (0, _) => CommitVerdict::NotCommitted { row_version: row.row_version },
-        // The transaction itself, and then at most the probes that saw it.
-        (moved, Some(crc)) if moved <= lost_probes + 1 => {
+        // The transaction itself, and then at most the fencing writes that saw it.
+        (moved, Some(crc)) if moved <= n_lost_writes + 1 => {
             if crc == attempt.batch_crc {
                 CommitVerdict::Committed { row_version: row.row_version }
             } else {
                 CommitVerdict::Broken(Breach::ForeignTransaction)
             }
         }
-        // Only probes.
-        (moved, None) if moved <= lost_probes => {
+        // Only fencing writes.
+        (moved, None) if moved <= n_lost_writes => {
             CommitVerdict::NotCommitted { row_version: row.row_version }
         }
         (_, Some(_) | None) => CommitVerdict::Broken(breach),

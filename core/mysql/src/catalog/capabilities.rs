@@ -114,10 +114,10 @@ pub async fn of_target(conn: &mut Conn, facts: &ServerFacts) -> Result<Capabilit
     let mut found = of_source(&mut Packets(conn), facts).await?;
 
     // Errors about the table or about privileges come after the parser has accepted the clause.
-    let probes = Feature::PROBES.map(|(_, clause)| {
+    let trials = Feature::PROBES.map(|(_, clause)| {
         vec![format!("PREPARE dm_probe FROM 'alter table dm_probe.t {clause}'")]
     });
-    let replies = pipeline::run(conn, &probes).await.map_err(Error::query(DOING))?;
+    let replies = pipeline::run(conn, &trials).await.map_err(Error::query(DOING))?;
     for (reply, (feature, _)) in replies.into_iter().zip(Feature::PROBES) {
         if !reply.is_err_and(|refusal| NOT_UNDERSTOOD.contains(&refusal.error.code)) {
             found.features.insert(feature);

@@ -55,19 +55,19 @@ pub async fn read(conn: &mut Conn, tables: &[&TableName]) -> Result<Vec<Presence
     let requests: Vec<_> = tables.iter().map(other_kind).collect();
     let kinds = pipeline::run(conn, &requests).await.map_err(failed())?;
 
-    let mut probed = Vec::new();
+    let mut queried = Vec::new();
     for (table_idx, kind) in kinds.into_iter().enumerate() {
         if kind.map_err(|refusal| failed()(refusal.into()))?.is_empty() {
-            probed.push(table_idx);
+            queried.push(table_idx);
         }
     }
 
     let query = |table_idx: &usize| vec![format!("SELECT * FROM {} LIMIT 0", tables[*table_idx])];
-    let requests: Vec<_> = probed.iter().map(query).collect();
+    let requests: Vec<_> = queried.iter().map(query).collect();
     let replies = pipeline::run(conn, &requests).await.map_err(failed())?;
 
     let mut found = vec![Presence::Absent; tables.len()];
-    for (table_idx, reply) in probed.into_iter().zip(replies) {
+    for (table_idx, reply) in queried.into_iter().zip(replies) {
         found[table_idx] = match reply {
             Ok(_) => Presence::Readable,
             Err(refusal) if error_number::is_no_such_table(refusal.error.code) => Presence::Absent,

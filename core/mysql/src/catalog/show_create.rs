@@ -60,8 +60,8 @@ async fn takes_locks(conn: &mut Conn) -> mysql_async::Result<bool> {
     }
 
     // Another product that reports such a version lacks the variable.
-    let probe = vec!["SELECT 1 FROM DUAL WHERE @@in_transaction = 0".to_owned()];
-    let reply = pipeline::run(conn, &[probe]).await?.remove(0);
+    let check_sql = vec!["SELECT 1 FROM DUAL WHERE @@in_transaction = 0".to_owned()];
+    let reply = pipeline::run(conn, &[check_sql]).await?.remove(0);
 
     Ok(reply.is_ok_and(|rows| !rows.is_empty()))
 }

@@ -4,7 +4,6 @@
 //! The login is complete, because a bare TCP connection counts towards `max_connect_errors`. See
 //! the MySQL manual, "DNS Lookups and the Host Cache".
 //!
-//! This *probe* is a test login, unrelated to the probe of a COMMIT without an answer.
 
 use dm_config::db::DbConfig;
 use dm_model::error::Chain;

@@ -7,7 +7,7 @@
 //! Callers see an ordinary lost connection. The server may still execute what it has received, so
 //! the fence alone keeps the rows right. A server without a probe is not judged.
 //!
-//! The probe is not the one that follows a COMMIT without an answer, and a *round* is one second of
+//! A *round* is one second of
 //! the watch, not a part of a full copy. A client cannot choose its server behind a load balancer,
 //! so a *search* logs in repeatedly until it reaches the servers that need a probe. `health`
 //! decides when a probe is late and when its server hangs.

@@ -8,7 +8,7 @@ use dm_model::{Location, quoting::literal, server::BinlogFilter};
 use super::{Inspector, limited};
 use crate::{
     Result,
-    catalog::{probe, schema},
+    catalog::{inquiry, schema},
     replica_status::{self, ReplicaLag},
     tidb_servers::{self, TidbServer},
 };
@@ -48,7 +48,7 @@ impl Inspector {
     /// # Errors
     /// The server does not answer, or the user lacks REPLICATION CLIENT.
     pub async fn binlog_filter(&mut self) -> Result<BinlogFilter> {
-        limited(probe::binlog_filter(&mut self.conn, &self.facts)).await
+        limited(inquiry::binlog_filter(&mut self.conn, &self.facts)).await
     }
 
     /// `None`: the server is no replica, or has applied everything that it has received. Waits

@@ -11,7 +11,7 @@ use dm_model::{
 };
 use mysql_async::{Conn, prelude::Queryable};
 
-use crate::{Error, Result, ServerFacts, catalog::probe, replica_status};
+use crate::{Error, Result, ServerFacts, catalog::inquiry, replica_status};
 
 /// Changes that the binlog lacks, with the setting that causes it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -60,7 +60,7 @@ impl BinlogSettings {
                 .into_iter()
                 .find(|name| is(name, "OFF")),
             is_galera: is("wsrep_on", "ON"),
-            filter: probe::binlog_filter(conn, facts).await?,
+            filter: inquiry::binlog_filter(conn, facts).await?,
         })
     }
 

@@ -13,7 +13,7 @@ const PROCESS_LIST_PERIOD: Duration = Duration::from_secs(5);
 
 /// A connection for repeated measurements. Drop it after an error.
 #[derive(Debug)]
-pub struct LoadProbe {
+pub struct LoadMeter {
     conn: Conn,
     facts: ServerFacts,
     /// When the process list was last read, and how many binlog dump threads it had.
@@ -23,7 +23,7 @@ pub struct LoadProbe {
 /// A value, or why a server that answers does not report it.
 pub type Measurement = std::result::Result<u64, &'static str>;
 
-impl LoadProbe {
+impl LoadMeter {
     /// # Errors
     /// The server cannot be reached, or refuses the login.
     pub async fn connect(connector: &Connector) -> Result<Self> {

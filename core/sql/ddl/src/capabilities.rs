@@ -1,4 +1,4 @@
-//! The DDL syntax, charsets and collations that a server supports. `dm-mysql` probes a server for
+//! The DDL syntax, charsets and collations that a server supports. `dm-mysql` asks a server for
 //! them, and `dm-translate` replaces what the target lacks.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -100,7 +100,7 @@ impl Feature {
 }
 
 impl Capabilities {
-    /// Empty capabilities, for a server that has not been probed yet.
+    /// Empty capabilities, for a server that has not been asked yet.
     pub fn new(product: Product) -> Self {
         Self {
             product,

@@ -28,7 +28,7 @@ pub mod uuid;
 pub use self::{
     diagnosis::{Diagnosis, ErrorReply, Target},
     operational_error::OperationalError,
-    report::{Cause, Count, Effect, Example, Finding, Gap, Report, Statement, Verdict},
+    report::{Cause, Count, CoverageGap, Effect, Example, Finding, Report, Statement, Verdict},
     report_builder::{Outcome, ReportBuilder},
     table_pair::TablePair,
     tidb::TiDb,

@@ -229,14 +229,14 @@ pub enum TableState {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verdict {
     Valid,
-    Incomplete(Gap),
+    Incomplete(Shortfall),
     Different,
 }
 
 /// Why a verdict is incomplete. All but `TablesNotCompared` end by themselves as validation
 /// continues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Gap {
+pub enum Shortfall {
     TablesNotCompared,
     ChangesPending,
     TablesPending,
@@ -256,17 +256,17 @@ impl Status {
 
     /// What is missing for a proof up to `end`, or up to `validated` if no end is given. Ignores
     /// differences.
-    pub fn gap(&self, end: Option<&Location>) -> Option<Gap> {
+    pub fn shortfall(&self, end: Option<&Location>) -> Option<Shortfall> {
         let has_reached =
             |end| self.validated.as_ref().is_some_and(|validated| validated.has_reached(end));
         match self.tables {
-            None | Some(TableCounts { n_pending: 1.., .. }) => Some(Gap::TablesPending),
-            Some(_) if !end.is_none_or(has_reached) => Some(Gap::ChangesPending),
-            Some(tables) => (tables.n_not_compared > 0).then_some(Gap::TablesNotCompared),
+            None | Some(TableCounts { n_pending: 1.., .. }) => Some(Shortfall::TablesPending),
+            Some(_) if !end.is_none_or(has_reached) => Some(Shortfall::ChangesPending),
+            Some(tables) => (tables.n_not_compared > 0).then_some(Shortfall::TablesNotCompared),
         }
     }
 
-    /// The verdict up to `end`, as for [`gap`](Self::gap).
+    /// The verdict up to `end`, as for [`shortfall`](Self::shortfall).
     pub fn verdict(&self, end: Option<&Location>) -> Verdict {
         if self.differences.n_open > 0
             || self.leftovers.n_rows > 0
@@ -276,8 +276,9 @@ impl Status {
         }
 
         let is_miscomputed = self.tables.is_some_and(|tables| tables.n_miscomputed > 0);
-        let gap = self.gap(end).or(is_miscomputed.then_some(Gap::TablesNotCompared));
-        gap.map_or(Verdict::Valid, Verdict::Incomplete)
+        let shortfall =
+            self.shortfall(end).or(is_miscomputed.then_some(Shortfall::TablesNotCompared));
+        shortfall.map_or(Verdict::Valid, Verdict::Incomplete)
     }
 }
 

@@ -27,7 +27,7 @@ use super::screen::Screen;
 use crate::{args::migrate::ChangeFlags, out};
 
 /// A source without a URL that takes longer to show its tables counts as not answering.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
+const INSPECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How the command line differs from the stored migration; not a difference of validation. The
 /// default is no difference.
@@ -89,10 +89,11 @@ impl Difference {
 
         let mut leaving = Vec::new();
         for source in &change.removed {
-            let probe = timeout(PROBE_TIMEOUT, Box::pin(contents(migration, source, stored))).await;
+            let inspected =
+                timeout(INSPECTION_TIMEOUT, Box::pin(contents(migration, source, stored))).await;
             leaving.push(OmittedSource {
                 source: source.clone(),
-                contents: probe.ok().flatten().unwrap_or(Contents::NotChecked),
+                contents: inspected.ok().flatten().unwrap_or(Contents::NotChecked),
                 is_named: answers.removes(source),
             });
         }

@@ -1,9 +1,9 @@
 //! Compares the columns of a source table and a target table.
 //!
-//! A *repair* here is the ALTER TABLE clause that removes a difference in the target. It is taken
-//! from the *translation*, the CREATE TABLE that the full copy would run. A `Shard` is a source
-//! table, merged or not. A *substitute* is the type or collation that the translation has instead
-//! of the source's.
+//! A *correction* here is the ALTER TABLE clause that removes a difference in the target. It is
+//! taken from the *translation*, the CREATE TABLE that the full copy would run. A `Shard` is a
+//! source table, merged or not. A *substitute* is the type or collation that the translation has
+//! instead of the source's.
 
 use dm_ddl::{
     byte_string,
@@ -25,7 +25,7 @@ pub(super) enum Order {
 pub(super) fn losses(shard: &Shard, target: &ShownTable, order: Order) -> Vec<SchemaDifference> {
     let source = &shard.table.def;
 
-    // The target's order of the source's columns, after the repairs so far.
+    // The target's order of the source's columns, after the corrections so far.
     let mut positions: Vec<usize> =
         target.def.columns.iter().filter_map(|it| Some(source.column(&it.name)?.0)).collect();
     let mut found = Vec::new();
@@ -34,7 +34,7 @@ pub(super) fn losses(shard: &Shard, target: &ShownTable, order: Order) -> Vec<Sc
         let name = quote_identifier(&column.name);
         let mut faults = faults(shard, column, target);
 
-        // A repair helps unless the translation has all the same faults.
+        // A correction helps unless the translation has all the same faults.
         let helps = |translation: &&ShownTable| {
             let left = self::faults(shard, column, translation);
             left != faults || left.is_some_and(|left| left.is_empty())
@@ -60,7 +60,7 @@ pub(super) fn losses(shard: &Shard, target: &ShownTable, order: Order) -> Vec<Sc
 
         found.push(SchemaDifference {
             text,
-            repair: sql
+            correction: sql
                 .map(|sql| format!("{verb} {sql}{position}"))
                 .into_iter()
                 .collect::<Vec<_>>(),
@@ -90,7 +90,7 @@ pub(super) fn additions(shard: &Shard, target: &ShownTable) -> Vec<SchemaDiffere
                 "has a column {} that is NOT NULL and has no default",
                 quote_identifier(&column.name)
             ),
-            repair: (!is_in_key)
+            correction: (!is_in_key)
                 .then(|| format!("MODIFY {optional}"))
                 .into_iter()
                 .collect::<Vec<_>>(),

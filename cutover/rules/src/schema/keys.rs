@@ -1,9 +1,9 @@
 //! Compares the indexes, foreign keys and CHECK constraints of a source table and a target table,
 //! by what they do and not by their names.
 //!
-//! A *repair* here is the ALTER TABLE clause that removes a difference in the target. It is taken
-//! from the *translation*, the CREATE TABLE that the full copy would run. A `Shard` is a source
-//! table, merged or not.
+//! A *correction* here is the ALTER TABLE clause that removes a difference in the target. It is
+//! taken from the *translation*, the CREATE TABLE that the full copy would run. A `Shard` is a
+//! source table, merged or not.
 
 use dm_ddl::table::{ForeignKey, Index, IndexKind, IndexOn, IndexPart, print};
 use dm_model::quoting::quote_identifier;
@@ -20,11 +20,11 @@ pub(super) fn losses(shard: &Shard, target: &ShownTable) -> Vec<SchemaDifference
         let sql =
             translation.filter(|it| has_index(shard, index, it)).and_then(|it| it.index_sql(index));
         let drop = target.def.index(&index.name).map(drop_index);
-        let repair = sql
+        let correction = sql
             .map(|sql| drop.into_iter().chain([format!("ADD {sql}")]).collect())
             .unwrap_or_default();
         let text = format!("lacks {}", print::index(&Index { invisible: false, ..index.clone() }));
-        found.push(SchemaDifference { text, repair });
+        found.push(SchemaDifference { text, correction });
     }
 
     for key in
@@ -35,12 +35,15 @@ pub(super) fn losses(shard: &Shard, target: &ShownTable) -> Vec<SchemaDifference
         let add = |key: &ForeignKey| {
             format!("ADD {}", print::foreign_key(&ForeignKey { name, ..key.clone() }))
         };
-        let repair: Vec<_> = translation
+        let correction: Vec<_> = translation
             .and_then(|it| find_foreign_key(shard, key, it))
             .map(add)
             .into_iter()
             .collect();
-        found.push(SchemaDifference { text: format!("lacks {}", print::foreign_key(key)), repair });
+        found.push(SchemaDifference {
+            text: format!("lacks {}", print::foreign_key(key)),
+            correction,
+        });
     }
 
     for check in source.checks.iter().filter(|it| find_check(shard, it, target).is_none()) {
@@ -55,11 +58,14 @@ pub(super) fn losses(shard: &Shard, target: &ShownTable) -> Vec<SchemaDifference
             .map(|it| format!("CONSTRAINT {it} "))
             .unwrap_or_default();
 
-        let repair: Vec<_> = translated
+        let correction: Vec<_> = translated
             .map(|it| format!("ADD {name}CHECK ({})", it.condition))
             .into_iter()
             .collect();
-        found.push(SchemaDifference { text: format!("lacks CHECK ({})", check.condition), repair });
+        found.push(SchemaDifference {
+            text: format!("lacks CHECK ({})", check.condition),
+            correction,
+        });
     }
 
     found
@@ -105,7 +111,7 @@ pub(super) fn additions(shard: &Shard, target: &ShownTable) -> Vec<SchemaDiffere
 
     let difference = |(sql, drop): (_, Option<_>)| SchemaDifference {
         text: format!("has an additional {sql}"),
-        repair: drop.into_iter().collect(),
+        correction: drop.into_iter().collect(),
     };
 
     unique.chain(foreign).chain(checks).map(difference).collect()

@@ -38,7 +38,7 @@ pub fn undetermined(create_sql: &str, source: Platform) -> Vec<SchemaDifference>
              may need",
             quote_identifier(&masked.column)
         ),
-        repair: Vec::new(),
+        correction: Vec::new(),
     };
     found.into_iter().map(difference).collect()
 }

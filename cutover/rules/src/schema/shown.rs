@@ -1,5 +1,5 @@
 //! A table definition with the text of its parts. A [`Table`] alone has neither CHECK conditions
-//! nor display widths, and an ALTER that repairs the target must keep `tinyint(1)`, which drivers
+//! nor display widths, and an ALTER that corrects the target must keep `tinyint(1)`, which drivers
 //! read as a boolean.
 
 use dm_ddl::{

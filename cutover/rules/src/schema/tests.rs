@@ -18,10 +18,10 @@ fn shard(source: &str, translation: &str) -> Shard {
     Shard { table: table(source), translation, dialects: Dialects::Different, extracted }
 }
 
-/// The differences, and the clauses of their repair.
+/// The differences, and the clauses of their correction.
 fn outcome(shards: &[Shard], target: &str) -> (String, String) {
     let found = differences(shards, &table(target));
-    let sql = repair(&TableName::new("s", "t"), &found)
+    let sql = correction(&TableName::new("s", "t"), &found)
         .unwrap_or_default()
         .replace("ALTER TABLE `s`.`t` ", "");
     (found.into_iter().map(|it| it.text).collect::<Vec<_>>().join("; "), sql)

@@ -22,7 +22,7 @@ use dm_translate::{Servers, alter_default_collation};
 use super::{Restoration, dependencies::Catalog, titles, user::User};
 use crate::{
     Inventory, Migration, Result, Source,
-    checklist::{definitions, probe, problem::ChecklistProblem},
+    checklist::{definitions, problem::ChecklistProblem, read_capabilities},
 };
 
 pub(super) struct SourceObjects {
@@ -175,8 +175,8 @@ async fn translations(
     inventory: &Inventory,
     defaults: &BTreeMap<String, String>,
 ) -> Result<[Arc<Translation>; 2]> {
-    let (_, own) = probe(&source.config.from).await?;
-    let (_, target) = probe(&migration.target).await?;
+    let (_, own) = read_capabilities(&source.config.from).await?;
+    let (_, target) = read_capabilities(&migration.target).await?;
     let databases = migration.connect_target().await?.database_collations().await?;
     let tables: Vec<_> =
         inventory.tables.values().filter_map(|table| table.create_sql.as_deref()).collect();

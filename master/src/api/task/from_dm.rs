@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use dm_config::SubtaskConfig;
 use dm_model::{SubtaskId, TableName, error::Scope};
-use dm_mysql::{Connector, Purpose, facts, probe, schema};
+use dm_mysql::{Connector, Purpose, facts, inquiry, schema};
 use dm_original_checkpoint::{
     plan::{self, ImportPlan, Situation, keys_separate},
     stored::StoredCheckpoint,
@@ -230,13 +230,13 @@ async fn complete(
         }
 
         for position in stored.positions_to_ask() {
-            let before = probe::gtids_before(&mut conn, facts.flavor, position).await?;
+            let before = inquiry::gtids_before(&mut conn, facts.flavor, position).await?;
             situation.gtids_before.0.insert(position.clone(), before);
         }
 
         if plan::needs_earlier_gtids(&global.location, situation) {
             situation.earlier_gtids =
-                probe::earlier_gtids(&mut conn, &global.location.position).await?;
+                inquiry::earlier_gtids(&mut conn, &global.location.position).await?;
         }
     } else {
         for table in target.tables.keys() {

@@ -9,7 +9,7 @@
 
 use dm_config::{SubtaskConfig, TaskConfig, subtask::copy_rules::CopyRules, task::TaskMode};
 use dm_model::{Flavor, Location, SubtaskId, error::Scope};
-use dm_mysql::{Connector, Purpose, ServerFacts, facts, probe, schema};
+use dm_mysql::{Connector, Purpose, ServerFacts, facts, inquiry, schema};
 use dm_precheck::gather::{LIMIT, meta_tables};
 use dm_store::{fence::selection, source_position};
 use tokio::time::timeout;
@@ -123,7 +123,7 @@ async fn binlog_end(subtask: &SubtaskConfig) -> dm_mysql::Result<(ServerFacts, O
     if let Some(end) = &mut end {
         if subtask.enable_gtid && facts.flavor == Flavor::MariaDb {
             // `gtid_binlog_pos` was read after the position, and may include later transactions.
-            end.gtid = Some(probe::gtids_before(&mut conn, facts.flavor, &end.position).await?);
+            end.gtid = Some(inquiry::gtids_before(&mut conn, facts.flavor, &end.position).await?);
         }
         end.gtid = end.gtid.take().filter(|set| subtask.enable_gtid && !set.is_empty());
     }

@@ -17,7 +17,7 @@ use dm_proto::{
 use dm_runtime::clock;
 use dm_store::validation::Selection;
 use dm_validation::record::{
-    DifferenceCounts, DifferenceState, Gap, Leftovers, Mode, TableState, TableStatus, Verdict,
+    DifferenceCounts, DifferenceState, Leftovers, Mode, Shortfall, TableState, TableStatus, Verdict,
 };
 
 use super::{
@@ -187,12 +187,14 @@ fn judge(table: &TableStatus, counts: DifferenceCounts) -> (Verdict, ReportedSta
     match table.state {
         _ if counts.n_open > 0 => (Verdict::Different, ReportedState::Different),
         TableState::Different(_) => (Verdict::Different, ReportedState::Different),
-        TableState::Pending => (Verdict::Incomplete(Gap::TablesPending), ReportedState::Pending),
+        TableState::Pending => {
+            (Verdict::Incomplete(Shortfall::TablesPending), ReportedState::Pending)
+        }
         TableState::NotCompared(_) => {
-            (Verdict::Incomplete(Gap::TablesNotCompared), ReportedState::NotCompared)
+            (Verdict::Incomplete(Shortfall::TablesNotCompared), ReportedState::NotCompared)
         }
         TableState::Compared if table.miscomputed().next().is_some() => {
-            (Verdict::Incomplete(Gap::TablesNotCompared), ReportedState::NotCompared)
+            (Verdict::Incomplete(Shortfall::TablesNotCompared), ReportedState::NotCompared)
         }
         TableState::Compared if counts.n_ignored > 0 => (Verdict::Valid, ReportedState::Accepted),
         TableState::Compared => (Verdict::Valid, ReportedState::Equal),
@@ -203,7 +205,7 @@ fn judge(table: &TableStatus, counts: DifferenceCounts) -> (Verdict, ReportedSta
 /// they are intended if the task file asks to keep them.
 fn judge_leftovers(leftovers: &Leftovers) -> (Verdict, ReportedState) {
     match leftovers.n_rows {
-        None => (Verdict::Incomplete(Gap::TablesPending), ReportedState::Pending),
+        None => (Verdict::Incomplete(Shortfall::TablesPending), ReportedState::Pending),
         Some(_) if leftovers.is_intended => (Verdict::Valid, ReportedState::Accepted),
         Some(_) => (Verdict::Different, ReportedState::Different),
     }

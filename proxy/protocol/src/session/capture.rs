@@ -3,7 +3,7 @@
 //! A *capture* reads the session's state, so that a cutover can restore it on the other server (ADR
 //! 83). A *prelude* runs before a client's command: it begins a moved transaction again, saves
 //! settings that the command would change, or prepares a statement with saved values of
-//! `ROW_COUNT()` and the like. To *probe* means here to ask the server whether the session still
+//! `ROW_COUNT()` and the like. To *check* means here to ask the server whether the session still
 //! has a *resource*: a temporary table or a lock.
 
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ use crate::sql::{Footprint, Usage};
 use crate::{Dialect, Error, Link, Pin, Programs, Snapshot, Untracked, Violation};
 
 /// Names of temporary tables and locks that may accumulate. Each costs a query in a capture.
-const MAX_UNPROBED: usize = 64;
+const MAX_UNCHECKED: usize = 64;
 /// Charsets in which the second byte of a character may be ASCII.
 const AMBIGUOUS_CHARSETS: [&str; 5] = ["'big5'", "'cp932'", "'gb18030'", "'gbk'", "'sjis'"];
 
@@ -77,7 +77,7 @@ impl SessionTracker {
             return Err(Pin::Untracked(Untracked::Charset).into());
         }
 
-        self.probe(client, &footprint).await?.map_or(Ok(()), Err)?;
+        self.check_resources(client, &footprint).await?.map_or(Ok(()), Err)?;
         settings
             .variables
             .extend(snapshot::variables(client, &footprint, &mut self.footprint).await?);
@@ -216,16 +216,16 @@ impl SessionTracker {
 
     /// Forgets the temporary tables and locks that the session no longer has, and returns one that
     /// it has.
-    async fn probe(
+    async fn check_resources(
         &mut self,
         client: &mut Client<'_, impl Link>,
         footprint: &Footprint,
     ) -> Result<Option<Pin>, Error> {
         let mut found = None;
-        self.n_unprobed = 0;
+        self.n_unchecked = 0;
 
         for resource in footprint.resources() {
-            match snapshot::probe(client, resource, self.transaction.escapes()).await? {
+            match snapshot::check_resource(client, resource, self.transaction.escapes()).await? {
                 None => drop(self.footprint.0.remove(resource)),
                 pin => found = found.or(pin),
             }
@@ -242,19 +242,19 @@ impl SessionTracker {
     }
 
     /// Whether the settings must be read before the command: the default database is unknown, a
-    /// probe is due, or the command changes the settings under which a statement was prepared.
+    /// check is due, or the command changes the settings under which a statement was prepared.
     fn needs_settings(&self) -> bool {
         self.is_database_uncertain
-            || self.needs_probe()
+            || self.needs_resource_check()
             || (self.command.effects.changes_context && self.statements.use_current_context())
     }
 
-    fn needs_probe(&self) -> bool {
+    fn needs_resource_check(&self) -> bool {
         // Names are kept in the client's charset. After a change of that charset, no query could
         // find a temporary table or lock whose name is not ASCII.
         let loses_names =
             self.command.effects.changes_charset && self.footprint.has_non_ascii_resource();
-        (self.n_unprobed > MAX_UNPROBED || loses_names)
+        (self.n_unchecked > MAX_UNCHECKED || loses_names)
             && self.transaction.pin(IdleTransactions::Wait).is_none()
     }
 
@@ -322,7 +322,7 @@ impl SessionTracker {
     }
 
     /// Reads the settings, records them for the statements that were prepared under them, and
-    /// probes if that is due.
+    /// checks the resources if that is due.
     async fn refresh(&mut self, client: &mut Client<'_, impl Link>) -> Result<(), Error> {
         let assumed_database = self.database.clone();
         let context = Arc::new(self.read_settings(client).await?.0);
@@ -330,8 +330,8 @@ impl SessionTracker {
             statement.context.get_or_insert_with(|| context.clone());
         }
 
-        if self.needs_probe() {
-            self.probe(client, &self.footprint.clone()).await?;
+        if self.needs_resource_check() {
+            self.check_resources(client, &self.footprint.clone()).await?;
         }
 
         // The command was examined with the assumed database.

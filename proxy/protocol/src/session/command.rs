@@ -372,7 +372,7 @@ impl SessionTracker {
         let is_refused = !has_succeeded && effects.is_set && effects.n_statements == 1;
         for usage in &effects.footprint.0 {
             if !(self.footprint.has(usage) || (is_refused && matches!(usage, Usage::Variable(_)))) {
-                self.n_unprobed +=
+                self.n_unchecked +=
                     usize::from(matches!(usage, Usage::TemporaryTable(..) | Usage::Lock(_)));
                 self.footprint.add(usage.clone());
             }

@@ -50,7 +50,7 @@ pub enum Request {
     },
     /// In the transaction that holds the row: `seq + 1`, guarded by epoch and seq, no checksum if
     /// asked; COMMIT.
-    Probe {
+    FencingWrite {
         key: ApplierKey,
         epoch: Epoch,
         seq: u64,
@@ -145,7 +145,7 @@ impl Target {
             Request::Update { key, update, crc, transactions } => {
                 self.update(connection, key, *update, crc, transactions).await
             }
-            Request::Probe { key, epoch, seq, clear } => {
+            Request::FencingWrite { key, epoch, seq, clear } => {
                 let Some(mut row) = self
                     .row(connection, &key)
                     .filter(|row| row.epoch == epoch && row.row_version == seq)

@@ -246,7 +246,7 @@ impl Applier {
             None
         };
 
-        let mut lost_probes = 0;
+        let mut n_lost_writes = 0;
         loop {
             if self.connection.is_none() {
                 let row = self.connect().await?;
@@ -259,7 +259,7 @@ impl Applier {
                 Ok(Reply::Row(row)) => row,
                 Ok(_) | Err(_) => continue,
             };
-            let verdict = classify_unknown_commit(attempt, lost_probes, row.as_ref());
+            let verdict = classify_unknown_commit(attempt, n_lost_writes, row.as_ref());
             if let (Some(guess), Some(row)) = (guess, row) {
                 let _ = self.execute(Request::RollBack).await;
                 self.row.row_version = row.row_version;
@@ -273,14 +273,14 @@ impl Applier {
                 CommitVerdict::Broken(_) => return Err(End::Broken),
             };
 
-            let probe = Request::Probe {
+            let fencing_write = Request::FencingWrite {
                 key: self.key.clone(),
                 epoch: attempt.epoch,
                 seq,
                 clear: !is_committed,
             };
 
-            match self.execute(probe).await {
+            match self.execute(fencing_write).await {
                 Ok(_) => {
                     self.row.row_version = seq + 1;
                     if !is_committed {
@@ -288,7 +288,7 @@ impl Applier {
                     }
                     return Ok(is_committed);
                 }
-                Err(_) => lost_probes += 1,
+                Err(_) => n_lost_writes += 1,
             }
         }
     }

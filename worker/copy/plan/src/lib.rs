@@ -9,8 +9,8 @@
 //! possible key is in exactly one chunk. A chunk can be cut in two at any of its keys until its
 //! copy begins.
 //!
-//! [`probe`] and [`ranges`] find the bounds, [`copy`] writes the SQL, and the [`chunk_map`] records
-//! finished chunks. Replication applies only the changes within their [`coverage`]:
+//! [`bound_queries`] and [`ranges`] find the bounds, [`copy`] writes the SQL, and the [`chunk_map`]
+//! records finished chunks. Replication applies only the changes within their [`coverage`]:
 //!
 //! ```
 //! use dm_copy_plan::{bound::Bound, coverage::Coverage, from_bounds};
@@ -28,13 +28,13 @@
 //! ```
 
 pub mod bound;
+pub mod bound_queries;
 pub mod chunk_map;
 pub mod copy;
 pub mod coverage;
 pub mod dump;
 pub mod duplicates;
 pub mod position;
-pub mod probe;
 pub mod ranges;
 pub mod regions;
 pub mod revision;

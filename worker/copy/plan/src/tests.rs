@@ -9,9 +9,9 @@ use expect_test::expect;
 use super::{
     Chunk, ChunkKey, Order,
     bound::Bound,
+    bound_queries::BoundQueries,
     copy::{Copy, Verb},
     coverage::has_same_key,
-    probe::Probe,
     select,
 };
 
@@ -95,41 +95,43 @@ fn texts_of_questions_and_chunks() {
     .assert_eq(&text(select::expected_rows(&name, &table_def, &key, -3, 9)));
 }
 
-/// The probe for a table with this definition, and the range after the key `row`.
-fn probe_after(sql: &str, row: &[&str]) -> (Probe, Chunk) {
-    let probe = Probe::new(&TableName::new("src", "t"), &table(sql)).expect("key");
+/// The queries for a table with this definition, and the range after the key `row`.
+fn queries_after(sql: &str, row: &[&str]) -> (BoundQueries, Chunk) {
+    let queries = BoundQueries::new(&TableName::new("src", "t"), &table(sql)).expect("key");
     let row: Vec<_> = row.iter().map(|value| Some(value.as_bytes())).collect();
-    let lower = Some(probe.bound(&row, &Chunk::ALL).expect("bound"));
-    (probe, Chunk { lower, upper: None })
+    let lower = Some(queries.bound(&row, &Chunk::ALL).expect("bound"));
+    (queries, Chunk { lower, upper: None })
 }
 
 #[test]
 fn members_are_asked_for_by_number_and_listed() {
-    let (probe, rest) =
-        probe_after("CREATE TABLE t (e ENUM('c','b','a'), n INT, PRIMARY KEY (e, n))", &["2", "7"]);
+    let (queries, rest) = queries_after(
+        "CREATE TABLE t (e ENUM('c','b','a'), n INT, PRIMARY KEY (e, n))",
+        &["2", "7"],
+    );
     expect![
         "SELECT `e`+0,`n` FROM `src`.`t` FORCE INDEX (`PRIMARY`) \
          WHERE ((`e` IN (2,3) AND ((`e` IN (3)) OR (`e` IN (2) AND `n`>7))) OR (`n`<7 AND `n`>7)) \
          ORDER BY `e`,`n` LIMIT 1 OFFSET 99"
     ]
-    .assert_eq(&text(probe.nth_key(&rest, None, 100)));
+    .assert_eq(&text(queries.nth_key(&rest, None, 100)));
 }
 
 #[test]
 fn a_key_of_mixed_directions_is_read_in_the_order_of_its_index() {
-    let (probe, rest) =
-        probe_after("CREATE TABLE t (a INT, b INT, PRIMARY KEY (a, b DESC))", &["1", "7"]);
+    let (queries, rest) =
+        queries_after("CREATE TABLE t (a INT, b INT, PRIMARY KEY (a, b DESC))", &["1", "7"]);
     expect![
         "SELECT `a`,`b` FROM `src`.`t` FORCE INDEX (`PRIMARY`) \
          WHERE (`a`>=1 AND ((`a`>1) OR (`a`=1 AND `b`<7))) ORDER BY `a`,`b` DESC LIMIT 1 OFFSET 0"
     ]
-    .assert_eq(&text(probe.nth_key(&rest, None, 1)));
+    .assert_eq(&text(queries.nth_key(&rest, None, 1)));
 
     expect![
         "SELECT `a`,`b` FROM (SELECT `a`,`b` FROM `src`.`t` FORCE INDEX (`PRIMARY`) WHERE `a`=1 \
          ORDER BY `b` LIMIT 1) AS k WHERE (`a`>=1 AND ((`a`>1) OR (`a`=1 AND `b`<7)))"
     ]
-    .assert_eq(&text(probe.last_key(&rest, 1)));
+    .assert_eq(&text(queries.last_key(&rest, 1)));
     let bound = rest.lower.expect("bound");
     assert_eq!(Bound::decode(&bound.encode()).expect("bound"), bound);
 }
@@ -141,8 +143,8 @@ fn partitions_are_not_pruned_by_a_date_near_an_invalid_one() {
             "PARTITION BY RANGE (TO_DAYS(d)) {subpartitions} (PARTITION p VALUES LESS THAN (9))"
         );
         let sql = format!("CREATE TABLE t (d DATE, id INT, PRIMARY KEY ({key})) {partitioning}");
-        let (probe, rest) = probe_after(&sql, row);
-        let sql = text(probe.nth_key(&Chunk { upper: rest.lower.clone(), ..rest }, None, 1));
+        let (queries, rest) = queries_after(&sql, row);
+        let sql = text(queries.nth_key(&Chunk { upper: rest.lower.clone(), ..rest }, None, 1));
         sql[sql.find("WHERE").expect("WHERE")..sql.find(" ORDER").expect("ORDER BY")].to_owned()
     };
     expect!["WHERE `d`>'2023-03-04' AND `d`<='2023-03-04'"].assert_eq(&condition(
@@ -165,7 +167,8 @@ fn partitions_are_not_pruned_by_a_date_near_an_invalid_one() {
 /// Release 0.1.0 read every key in ascending order.
 #[test]
 fn a_stored_range_keeps_its_order() {
-    let (_, stored) = probe_after("CREATE TABLE t (a INT, b INT, PRIMARY KEY (a, b))", &["1", "7"]);
+    let (_, stored) =
+        queries_after("CREATE TABLE t (a INT, b INT, PRIMARY KEY (a, b))", &["1", "7"]);
     let copy = copy("CREATE TABLE t (a INT, b INT, PRIMARY KEY (a, b DESC))");
     assert!(text(copy.select(&stored, None, true)).ends_with("`b`>7))) ORDER BY `a`,`b`"));
     let row: [Option<&[u8]>; 4] = [Some(b"1"), Some(b"7"), Some(b"1"), Some(b"7")];

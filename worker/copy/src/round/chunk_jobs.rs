@@ -3,18 +3,18 @@
 //!
 //! An application appends rows after the table's last key, or after the last key of a group such as
 //! `(kind, id)`. A copy that reads towards such an end may never reach it. So a round that resumes
-//! a table first copies the *gap* after the end, which has at most one row in its view. The gap is
-//! then covered, and replication inserts all further rows.
+//! a table first copies the *open end* after the end, which has at most one row in its view. The
+//! open end is then covered, and replication inserts all further rows.
 //!
 //! For example, if the chunk `(500, ∞)` is left and the view's last key is 900, it is cut into
-//! `(500, 900]` and the gap `(900, ∞)`.
+//! `(500, 900]` and the open end `(900, ∞)`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use dm_copy_plan::{
     bound::Bound,
+    bound_queries::BoundQueries,
     chunk_map::{ChunkJob, is_extra_share},
-    probe::Probe,
 };
 use dm_model::TableName;
 use dm_store::fence::chunk;
@@ -31,7 +31,7 @@ use crate::{
 /// What a chunk was cut into.
 #[derive(Default)]
 struct Pieces {
-    gaps: Vec<ChunkJob>,
+    open_ends: Vec<ChunkJob>,
     others: Vec<ChunkJob>,
 }
 
@@ -58,7 +58,7 @@ impl Round<'_> {
             let table_def = &view.table_defs[name].1;
             let splitter = Splitter::new(name, table_def, &view.tables[name].entry, &self.options);
             let is_resumed = self.follows_binlog && self.chunk_map().is_partially_copied(name);
-            let probe = if is_resumed { Probe::new(name, table_def) } else { None };
+            let queries = if is_resumed { BoundQueries::new(name, table_def) } else { None };
 
             let last_stored = self.chunk_map().chunks(name).map(|row| row.chunk).max();
             let mut last_number =
@@ -84,21 +84,21 @@ impl Round<'_> {
                 };
                 let may_be_large = splitter.as_ref().is_some_and(is_large);
 
-                let pieces = match probe.as_ref().filter(|probe| self.may_grow(probe, &job)) {
-                    Some(probe) => {
-                        self.cut_and_store(&mut view.readers[0], probe, job, &mut last_number)
+                let pieces = match queries.as_ref().filter(|queries| self.may_grow(queries, &job)) {
+                    Some(queries) => {
+                        self.cut_and_store(&mut view.readers[0], queries, job, &mut last_number)
                             .await?
                     }
-                    None => Pieces { gaps: Vec::new(), others: vec![job] },
+                    None => Pieces { open_ends: Vec::new(), others: vec![job] },
                 };
                 if may_be_large {
                     unscanned.extend(pieces.others.iter().map(|job| job.row.chunk));
                 }
-                ordered.gaps.extend(pieces.gaps);
+                ordered.open_ends.extend(pieces.open_ends);
                 ordered.others.extend(pieces.others);
             }
 
-            all.extend(ordered.gaps.into_iter().chain(ordered.others));
+            all.extend(ordered.open_ends.into_iter().chain(ordered.others));
             copy.split = splitter.map(|splitter| LazySplit::new(splitter, unscanned, last_number));
         }
 
@@ -108,22 +108,23 @@ impl Round<'_> {
     /// Whether to search the chunk for an end at which rows are appended. The table's last chunk
     /// always has one. The ends of groups are sought only where the copy is reading, so that the
     /// covered ranges stay few.
-    fn may_grow(&self, probe: &Probe, job: &ChunkJob) -> bool {
+    fn may_grow(&self, queries: &BoundQueries, job: &ChunkJob) -> bool {
         job.chunk.upper.is_none()
-            || (probe.key().columns.len() > 1 && self.chunk_map().has_reached(job))
+            || (queries.key().columns.len() > 1 && self.chunk_map().has_reached(job))
     }
 
     async fn cut_and_store(
         &mut self,
         reader: &mut Conn,
-        probe: &Probe,
+        queries: &BoundQueries,
         job: ChunkJob,
         last_number: &mut u32,
     ) -> Result<Pieces, EarlyEnd> {
-        let mut pieces = cut_at_ends(reader, probe, job, last_number).await.map_err(Error::Read)?;
-        if pieces.gaps.len() + pieces.others.len() > 1 {
+        let mut pieces =
+            cut_at_ends(reader, queries, job, last_number).await.map_err(Error::Read)?;
+        if pieces.open_ends.len() + pieces.others.len() > 1 {
             let rows: Vec<_> = pieces
-                .gaps
+                .open_ends
                 .iter_mut()
                 .chain(&mut pieces.others)
                 .flat_map(ChunkJob::take_rows)
@@ -142,7 +143,7 @@ impl Round<'_> {
 /// bound, those with the same `a`, and all.
 async fn cut_at_ends(
     reader: &mut Conn,
-    probe: &Probe,
+    queries: &BoundQueries,
     mut rest: ChunkJob,
     last_number: &mut u32,
 ) -> mysql_async::Result<Pieces> {
@@ -153,21 +154,21 @@ async fn cut_at_ends(
     };
 
     let mut pieces = Pieces::default();
-    let has_groups = rest.chunk.lower.is_some() && probe.is_seekable(&rest.chunk);
-    let n_columns = if has_groups { probe.key().columns.len() } else { 1 };
+    let has_groups = rest.chunk.lower.is_some() && queries.is_seekable(&rest.chunk);
+    let n_columns = if has_groups { queries.key().columns.len() } else { 1 };
     for n_equal in (1..n_columns).rev() {
-        let sql = probe.last_key(&rest.chunk, n_equal);
-        let Some(end) = find_bound(reader, probe, &rest.chunk, sql).await? else { continue };
+        let sql = queries.last_key(&rest.chunk, n_equal);
+        let Some(end) = find_bound(reader, queries, &rest.chunk, sql).await? else { continue };
         pieces.others.push(cut_off(&mut rest, end));
 
-        // A bound is a key that exists, so the gap includes the first row of the next group.
-        let sql = probe.nth_key(&rest.chunk, None, 1);
-        let Some(next) = find_bound(reader, probe, &rest.chunk, sql).await? else {
-            pieces.gaps.push(rest);
+        // A bound is a key that exists, so the open end includes the first row of the next group.
+        let sql = queries.nth_key(&rest.chunk, None, 1);
+        let Some(next) = find_bound(reader, queries, &rest.chunk, sql).await? else {
+            pieces.open_ends.push(rest);
             return Ok(pieces);
         };
 
-        pieces.gaps.push(cut_off(&mut rest, next));
+        pieces.open_ends.push(cut_off(&mut rest, next));
     }
 
     if rest.chunk.upper.is_some() {
@@ -175,11 +176,11 @@ async fn cut_at_ends(
         return Ok(pieces);
     }
 
-    let sql = probe.last_key(&rest.chunk, 0);
-    if let Some(end) = find_bound(reader, probe, &rest.chunk, sql).await? {
+    let sql = queries.last_key(&rest.chunk, 0);
+    if let Some(end) = find_bound(reader, queries, &rest.chunk, sql).await? {
         pieces.others.push(cut_off(&mut rest, end));
     }
-    pieces.gaps.push(rest);
+    pieces.open_ends.push(rest);
 
     Ok(pieces)
 }

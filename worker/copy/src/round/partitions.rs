@@ -101,19 +101,19 @@ pub(super) async fn skip_empty(
     jobs: &mut VecDeque<ChunkJob>,
     reader: &mut Conn,
 ) -> Result<(), Error> {
-    let mut probed: BTreeMap<String, bool> = BTreeMap::new();
+    let mut checked: BTreeMap<String, bool> = BTreeMap::new();
     for job in jobs {
         let Some(partitions) = &mut job.row.partitions else { continue };
         for partition in std::mem::take(partitions) {
             let from = partition_of(&job.row.table, &partition);
-            if !probed.contains_key(&from) {
+            if !checked.contains_key(&from) {
                 // The chunk's own SELECT handles an error.
                 let may_have_rows = has_rows(reader, &from).await.unwrap_or(true);
                 read_view::release(reader).await.map_err(Error::Read)?;
-                probed.insert(from.clone(), may_have_rows);
+                checked.insert(from.clone(), may_have_rows);
             }
 
-            partitions.extend(probed[&from].then_some(partition));
+            partitions.extend(checked[&from].then_some(partition));
         }
     }
 

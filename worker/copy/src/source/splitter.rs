@@ -4,7 +4,7 @@
 //! The query scans the rows of that chunk, so the source reads each row twice. Both reads count
 //! against the rate limit.
 
-use dm_copy_plan::{Chunk, Estimate, Order, bound::Bound, probe::Probe};
+use dm_copy_plan::{Chunk, Estimate, Order, bound::Bound, bound_queries::BoundQueries};
 use dm_ddl::{Condition, table::Table};
 use dm_feed::read_view;
 use dm_model::TableName;
@@ -23,7 +23,7 @@ const MAX_SCAN_SECONDS: u64 = 4;
 /// Splits one table.
 #[derive(Debug)]
 pub(crate) struct Splitter {
-    probe: Probe,
+    queries: BoundQueries,
     filter: Option<Condition>,
     pub(crate) chunk_rows: u64,
     row_bytes: u64,
@@ -41,13 +41,13 @@ impl Splitter {
             return None;
         }
 
-        let probe =
-            Probe::new(name, table_def).filter(|probe| probe.key().order != Order::Integer)?;
+        let queries = BoundQueries::new(name, table_def)
+            .filter(|queries| queries.key().order != Order::Integer)?;
         let estimate = Estimate { n_rows: entry.rows, n_bytes: entry.data_bytes };
         let chunk_rows = estimate.chunk_rows(options.chunk_bytes_of(estimate));
 
         Some(Self {
-            probe,
+            queries,
             filter: options.filter.clone(),
             chunk_rows,
             row_bytes: estimate.row_bytes(),
@@ -57,7 +57,7 @@ impl Splitter {
     /// Whether `range` should be split now. Otherwise one reader copies it.
     pub(crate) fn should_split(&self, range: &Chunk, limiter: &Limiter) -> bool {
         let is_quick = |rate: u64| rate.saturating_mul(MAX_SCAN_SECONDS) >= self.chunk_rows;
-        self.probe.is_seekable(range)
+        self.queries.is_seekable(range)
             && limiter.rows_per_second(self.row_bytes).is_none_or(is_quick)
     }
 
@@ -79,23 +79,23 @@ impl Splitter {
         limiter.charge(self.chunk_rows, 0);
         find_bound(
             reader,
-            &self.probe,
+            &self.queries,
             range,
-            self.probe.nth_key(range, self.filter.as_ref(), self.chunk_rows),
+            self.queries.nth_key(range, self.filter.as_ref(), self.chunk_rows),
         )
         .await
     }
 }
 
-/// Executes a query of `probe` about `chunk` in the reader's view. Returns its key if the chunk can
-/// be cut there.
+/// Executes a query of `queries` about `chunk` in the reader's view. Returns its key if the chunk
+/// can be cut there.
 ///
 /// # Errors
 /// The reader has lost its view. Other errors, such as that of an altered table, are left to the
 /// chunk's SELECT.
 pub(crate) async fn find_bound(
     reader: &mut Conn,
-    probe: &Probe,
+    queries: &BoundQueries,
     chunk: &Chunk,
     sql: Vec<u8>,
 ) -> mysql_async::Result<Option<Bound>> {
@@ -110,7 +110,7 @@ pub(crate) async fn find_bound(
 
     // This fails if the error above has ended the transaction.
     read_view::release(reader).await?;
-    let bound = row.and_then(|row| probe.bound(&values(&row), chunk).ok());
+    let bound = row.and_then(|row| queries.bound(&values(&row), chunk).ok());
 
     Ok(bound.filter(|bound| {
         chunk.upper.as_ref() != Some(bound) && bound.encode().len() <= MAX_KEY_BYTES

@@ -42,11 +42,11 @@ pub enum Input {
     /// The applier that `OpenApplier` asked for is registered and ready. Twice: ignored.
     ApplierOpened { applier: u16 },
     /// The transaction of `Run` or `IdleProgress` is certainly committed (acknowledged, or found by
-    /// a probe). Late and repeated ones are ignored, by batch id.
+    /// a fencing write). Late and repeated ones are ignored, by batch id.
     Ack { applier: u16, batch: BatchId },
     /// The batch of `Run` was too large or too slow, and is certainly not committed (rolled back,
-    /// or resolved by a probe). Its transactions are sent again in smaller batches. Late and
-    /// repeated ones are ignored, by batch id.
+    /// or resolved by a fencing write). Its transactions are sent again in smaller batches. Late
+    /// and repeated ones are ignored, by batch id.
     Split { applier: u16, batch: Box<Batch> },
     /// What the cascades of a batch have affected. It only determines the size of later batches.
     Cascaded(CascadeCounts),

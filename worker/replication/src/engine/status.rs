@@ -5,7 +5,7 @@
 //! caller.
 
 use dm_fence::SequenceNumber;
-use dm_insight::profile::{Probe, ReaderState};
+use dm_insight::profile::{QueueSample, ReaderState};
 use dm_model::{Location, TableName, UnixMillis};
 
 use super::{Ending, Engine, Reached};
@@ -102,13 +102,13 @@ impl Engine {
         self.reader.counters().plus(self.committer.counters())
     }
 
-    /// A sample of the state of the queues, for `explain`; not the probe after a COMMIT. The driver
+    /// A sample of the state of the queues, for `explain`. The driver
     /// adds what only it knows: the times, and whether binlog events are waiting.
-    pub fn probe(&self) -> Probe {
+    pub fn queue_sample(&self) -> QueueSample {
         let appliers = self.committer.appliers();
         let (oldest, n_ready, n_dependent) = self.committer.queues();
 
-        Probe {
+        QueueSample {
             reader: match self.blocked_on() {
                 None => ReaderState::Starved,
                 Some(Blocked::Memory | Blocked::TooFarAhead) => ReaderState::Throttled,
@@ -123,7 +123,7 @@ impl Engine {
             has_spare_appliers: self.committer.n_appliers_allowed()
                 < self.reader.config.limits.n_appliers.into(),
             is_ddl_running: appliers.n_with_ddls() > 0,
-            ..Probe::default()
+            ..QueueSample::default()
         }
     }
 

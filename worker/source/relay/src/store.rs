@@ -185,7 +185,7 @@ impl Store {
         gtids: &GtidSet,
     ) -> Result<Option<&'a File>> {
         let mut search = FileSearch::new(subdir.stored_files().len());
-        while let Some(idx) = search.probe() {
+        while let Some(idx) = search.guess() {
             search.narrow(may_start_at(
                 &self.head(subdir, &subdir.files[idx]).await?.previous,
                 gtids,

@@ -117,7 +117,7 @@ impl Upstream {
     /// the oldest. The server may lack some of `gtids`, if a failover has lost them.
     pub(crate) async fn locate(&self, gtids: &GtidSet) -> Result<usize> {
         let mut search = FileSearch::new(self.files.len());
-        while let Some(idx) = search.probe() {
+        while let Some(idx) = search.guess() {
             search.narrow(
                 gtids.contains_set(&self.head(&self.files[idx].name).await?.previous.to_position()),
             );

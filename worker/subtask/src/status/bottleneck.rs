@@ -69,8 +69,7 @@ fn replication<'a>(view: &'a StatusView, sync: &'a SyncView, now: UnixMillis) ->
     Replication {
         lag: view.main_stream_lag_ms(now).map(Duration::from_millis),
         profile: &sync.profile,
-        // A *probe* here is the sample of its state that the main stream takes at each tick.
-        probe_age: age(sync.probed_at.unwrap_or(now), now),
+        sample_age: age(sync.sampled_at.unwrap_or(now), now),
         running_ddl: sync.running_ddls.first().map(String::as_str),
         cascade: sync.cascade.as_deref(),
         blocked_on: sync.blocked_on.as_deref(),

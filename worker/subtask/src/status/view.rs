@@ -149,7 +149,7 @@ pub struct SyncView {
     /// The task's `row-by-row`.
     pub is_row_by_row: bool,
     /// The main stream's last timer tick; `None` while that stream does not run.
-    pub probed_at: Option<UnixMillis>,
+    pub sampled_at: Option<UnixMillis>,
 }
 
 /// A source table that the main stream does not replicate at present.
@@ -430,7 +430,7 @@ impl StatusView {
 
     /// Whether the main stream is closed, or not open yet, because the full copy is in a round.
     pub fn is_in_round(&self) -> bool {
-        self.load().is_some() && self.replication().is_none_or(|it| it.probed_at.is_none())
+        self.load().is_some() && self.replication().is_none_or(|it| it.sampled_at.is_none())
     }
 
     /// Where replication would begin or resume: the position of the full copy's first read view, or

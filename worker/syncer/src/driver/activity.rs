@@ -4,12 +4,12 @@
 //! Ticks only refresh the status and let time pass in the engine. Events and answers never wait for
 //! one.
 //!
-//! A *tick* is the stream's periodic timer. The `Probe` is a sample of the stream's state at a
-//! tick, from which its *profile*, the shares of its waits, is computed.
+//! A *tick* is the stream's periodic timer. The `QueueSample` is a sample of the stream's state at
+//! a tick, from which its *profile*, the shares of its waits, is computed.
 
 use std::time::Duration;
 
-use dm_insight::profile::{Probe, ReaderState};
+use dm_insight::profile::{QueueSample, ReaderState};
 use dm_replication::engine::Counters;
 use tokio::time::Instant;
 
@@ -34,12 +34,14 @@ impl Activity {
     }
 
     /// Takes the state of the engine at each tick.
-    pub(super) fn observe(&mut self, probe: &Probe, counters: &Counters) {
+    pub(super) fn observe(&mut self, queue_sample: &QueueSample, counters: &Counters) {
         let n_applied = counters.n_rows_committed + counters.n_ddls_executed;
         let has_applied = std::mem::replace(&mut self.n_applied, n_applied) != n_applied;
 
         // `Starved` means that the reader waits only for the source's next event.
-        if has_applied || probe.reader != ReaderState::Starved || probe.oldest_uncommitted.is_some()
+        if has_applied
+            || queue_sample.reader != ReaderState::Starved
+            || queue_sample.oldest_uncommitted.is_some()
         {
             self.note_work();
         }

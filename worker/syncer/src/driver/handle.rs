@@ -10,7 +10,7 @@ use std::sync::{
 
 use dm_copy_plan::position::SnapshotPosition;
 use dm_fence::SequenceNumber;
-use dm_insight::{cascade::RunningCascade, profile::Probe};
+use dm_insight::{cascade::RunningCascade, profile::QueueSample};
 use dm_model::TableName;
 use dm_replication::{
     apply::batch::Metadata,
@@ -69,7 +69,7 @@ pub(crate) struct TargetWaits {
     pub(crate) has_slow_batch: bool,
     /// A sample of the stream's state, for the profile of its waits. Only the status of a timer
     /// tick has one: the others follow a commit, and would bias the profile.
-    pub(crate) probe: Option<Box<Probe>>,
+    pub(crate) queue_sample: Option<Box<QueueSample>>,
 }
 
 #[derive(Debug)]

@@ -1,8 +1,8 @@
 //! Records the metrics of one stream under DM's metric names. Nothing here affects replication.
 //!
 //! The driver calls the meter for each binlog event, and whenever an applier gets or answers a job.
-//! At each tick, the meter also adds its measurements to the [`Probe`] from which `dmctl explain`
-//! determines the bottleneck.
+//! At each tick, the meter also adds its measurements to the [`QueueSample`] from which `dmctl
+//! explain` determines the bottleneck.
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet, VecDeque},
@@ -10,7 +10,7 @@ use std::{
     time::Instant,
 };
 
-use dm_insight::profile::{Probe, ReaderState, TargetTimes};
+use dm_insight::profile::{QueueSample, ReaderState, TargetTimes};
 use dm_model::TableName;
 use dm_replication::engine::Counters;
 use dm_row::{
@@ -45,12 +45,12 @@ pub(super) struct Meter {
     n_rows: u64,
     /// The engine's counters at the last event that was timed.
     before: Counters,
-    probed_at: Instant,
-    /// The time that the engine has spent on events since `probed_at`.
+    sampled_at: Instant,
+    /// The time that the engine has spent on events since `sampled_at`.
     decoding_secs: f64,
-    /// The time that the target has spent on statements and commits since `probed_at`.
+    /// The time that the target has spent on statements and commits since `sampled_at`.
     target_times: TargetTimes,
-    /// The inserts since `probed_at` that all go to the last region of a TiDB table, because its
+    /// The inserts since `sampled_at` that all go to the last region of a TiDB table, because its
     /// key rises. By source table.
     rising_inserts: BTreeMap<TableName, u64>,
 }
@@ -128,7 +128,7 @@ impl Meter {
             busy_secs: 0.0,
             n_rows: 0,
             before: Counters::default(),
-            probed_at: Instant::now(),
+            sampled_at: Instant::now(),
             decoding_secs: 0.0,
             target_times: TargetTimes::default(),
             rising_inserts: BTreeMap::new(),
@@ -322,27 +322,31 @@ impl Meter {
 }
 
 impl Meter {
-    /// Completes the engine's probe with the times since the previous one. `n_queued_events` wait
-    /// for the engine.
-    pub(super) fn probe(&mut self, mut probe: Probe, n_queued_events: usize) -> Probe {
-        let interval = std::mem::replace(&mut self.probed_at, Instant::now()).elapsed();
+    /// Completes the engine's queue sample with the times since the previous one. `n_queued_events`
+    /// wait for the engine.
+    pub(super) fn queue_sample(
+        &mut self,
+        mut queue_sample: QueueSample,
+        n_queued_events: usize,
+    ) -> QueueSample {
+        let interval = std::mem::replace(&mut self.sampled_at, Instant::now()).elapsed();
 
         // The engine only knows that it has no event now. It is not starved if it has spent more
         // than half of the interval on events, or if some wait in the channel.
         let was_busy = std::mem::take(&mut self.decoding_secs) * 2.0 > interval.as_secs_f64();
-        if probe.reader == ReaderState::Starved && (was_busy || n_queued_events > 0) {
-            probe.reader = ReaderState::Decoding;
+        if queue_sample.reader == ReaderState::Starved && (was_busy || n_queued_events > 0) {
+            queue_sample.reader = ReaderState::Decoding;
         }
 
         if let Some((_, oldest)) = self.oldest() {
             let counts = oldest.counts.iter().filter(|count| !count.table.is_empty());
-            probe.oldest_batch_rows =
+            queue_sample.oldest_batch_rows =
                 counts.map(|it| (TableName::new(&it.schema, &it.table), it.n)).collect();
-            probe.oldest_batch_age = oldest.since.elapsed();
+            queue_sample.oldest_batch_age = oldest.since.elapsed();
         }
 
-        probe.rising_inserts = std::mem::take(&mut self.rising_inserts);
-        Probe { times: std::mem::take(&mut self.target_times), ..probe }
+        queue_sample.rising_inserts = std::mem::take(&mut self.rising_inserts);
+        QueueSample { times: std::mem::take(&mut self.target_times), ..queue_sample }
     }
 
     /// The oldest target transaction in flight.

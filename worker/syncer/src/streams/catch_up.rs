@@ -1,11 +1,11 @@
 //! Runs catch-up streams until their tables can return to the main stream.
 //!
-//! A catch-up stream works in passes: each reads as far as the main stream had read when the pass
-//! began. After a short pass the main stream stops reading, and the catch-up stream advances to the
+//! A catch-up stream works in laps: each reads as far as the main stream had read when the lap
+//! began. After a short lap the main stream stops reading, and the catch-up stream advances to the
 //! same position.
 //!
 //! Both streams then *meet*, and the tables return. The *hold* is the time for which the main
-//! stream waits for that. These passes and holds are unrelated to those of validation and cutover.
+//! stream waits for that.
 //! `core` is the coordinator.
 
 use std::time::Duration;
@@ -23,21 +23,21 @@ use tracing::info;
 
 use super::Streams;
 
-/// How long the main stream waits for a catch-up stream. It grows with every pass, so that tables
+/// How long the main stream waits for a catch-up stream. It grows with every lap, so that tables
 /// also return where the target is far away or busy.
 const FIRST_HOLD: Duration = Duration::from_millis(200);
-const HOLD_PER_PASS: Duration = Duration::from_millis(20);
+const HOLD_PER_LAP: Duration = Duration::from_millis(20);
 const LONGEST_HOLD: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
-pub(super) struct CatchUpPass {
-    /// Counts the passes after which the streams could have met. The hold grows with it.
+pub(super) struct Lap {
+    /// Counts the laps after which the streams could have met. The hold grows with it.
     number: u32,
     since: Instant,
-    /// The last transaction before one that the target has refused. The pass ends there, so that
+    /// The last transaction before one that the target has refused. The lap ends there, so that
     /// everything up to it commits first: another shard may be waiting for a DELETE in that range.
     prefix: Option<SequenceNumber>,
-    /// Resolves when the reader has paused at the end of the pass.
+    /// Resolves when the reader has paused at the end of the lap.
     held: oneshot::Receiver<ReaderPause>,
 }
 
@@ -46,7 +46,7 @@ impl Streams {
     pub(super) async fn steer(&mut self, stream: StreamId) -> Result<(), EarlyEnd> {
         let has_tables = self.core.tables_of(stream).next().is_some();
         match (self.running.get(stream).is_some(), has_tables) {
-            (true, true) => self.next_pass(stream).await?,
+            (true, true) => self.next_lap(stream).await?,
             (true, false) => self.end(stream).await,
             // The tables are already assigned to this stream, which was stopped, for example by a
             // restart.
@@ -112,16 +112,16 @@ impl Streams {
         let stream = role.stream;
         let stored = self.control.load_stream(role.stream).await?;
         self.open(role, stored);
-        self.begin_pass_within(stream, 0, prefix);
+        self.begin_lap_within(stream, 0, prefix);
         Ok(())
     }
 
-    pub(super) fn begin_pass(&mut self, stream: StreamId, number: u32) {
-        let prefix = self.passes.get(&stream).and_then(|pass| pass.prefix);
-        self.begin_pass_within(stream, number, prefix);
+    pub(super) fn begin_lap(&mut self, stream: StreamId, number: u32) {
+        let prefix = self.laps.get(&stream).and_then(|lap| lap.prefix);
+        self.begin_lap_within(stream, number, prefix);
     }
 
-    fn begin_pass_within(&mut self, stream: StreamId, number: u32, prefix: Option<SequenceNumber>) {
+    fn begin_lap_within(&mut self, stream: StreamId, number: u32, prefix: Option<SequenceNumber>) {
         if let Some((main, handle)) = self.running.main().zip(self.running.get(stream)) {
             // If the main stream has passed the snapshot position of this stream's round, the
             // stream stops there by itself. It gets no limit, because that position may follow
@@ -132,14 +132,9 @@ impl Streams {
                 .is_some_and(|it| main.status.read.has_reached(&it.location));
             let limit = if stops_earlier { SequenceNumber(u64::MAX) } else { main.last_read() };
             let limit = prefix.map_or(limit, |last| last.min(limit));
-            self.passes.insert(
+            self.laps.insert(
                 stream,
-                CatchUpPass {
-                    number,
-                    prefix,
-                    since: Instant::now(),
-                    held: handle.read_until(limit),
-                },
+                Lap { number, prefix, since: Instant::now(), held: handle.read_until(limit) },
             );
         }
     }
@@ -151,15 +146,15 @@ impl Streams {
             || !self.core.tables_of(stream).any(|row| self.rounds.is_unfinished(&row.table))
     }
 
-    /// Once a pass has finished, tries to return the tables if it was short, and otherwise starts
-    /// the next pass.
-    async fn next_pass(&mut self, stream: StreamId) -> Result<(), EarlyEnd> {
-        let Some(pass) = self.passes.get_mut(&stream) else { return Ok(()) };
-        let Ok(held) = pass.held.try_recv() else { return Ok(()) };
-        let was_prefix = pass.prefix.take_if(|last| *last <= held.point.number).is_some();
-        let number = pass.number;
-        let hold = (FIRST_HOLD + HOLD_PER_PASS * pass.number).min(LONGEST_HOLD);
-        let is_near = !was_prefix && pass.since.elapsed() <= hold;
+    /// Once a lap has finished, tries to return the tables if it was short, and otherwise starts
+    /// the next lap.
+    async fn next_lap(&mut self, stream: StreamId) -> Result<(), EarlyEnd> {
+        let Some(lap) = self.laps.get_mut(&stream) else { return Ok(()) };
+        let Ok(held) = lap.held.try_recv() else { return Ok(()) };
+        let was_prefix = lap.prefix.take_if(|last| *last <= held.point.number).is_some();
+        let number = lap.number;
+        let hold = (FIRST_HOLD + HOLD_PER_LAP * lap.number).min(LONGEST_HOLD);
+        let is_near = !was_prefix && lap.since.elapsed() <= hold;
         let Some(main) = self.running.main() else { return Ok(()) };
 
         // The stream has stopped at a DDL that the main stream must pass first, so send it the main
@@ -186,7 +181,7 @@ impl Streams {
         }
 
         if self.core.tables_of(stream).next().is_some() {
-            self.begin_pass(stream, number.saturating_add(u32::from(can_meet)));
+            self.begin_lap(stream, number.saturating_add(u32::from(can_meet)));
         }
 
         Ok(())

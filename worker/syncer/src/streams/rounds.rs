@@ -443,10 +443,10 @@ async fn advance_round(streams: &mut Streams) -> Result<(), EarlyEnd> {
 }
 
 /// Tells the stream where the round wants it to stop, or that it need not stop any more. A catch-up
-/// stream also gets a new limit for its reader (`begin_pass`), which depends on that position.
+/// stream also gets a new limit for its reader (`begin_lap`), which depends on that position.
 fn send_stop_at(streams: &mut Streams, stream: StreamId) {
     if stream != StreamId::MAIN {
-        streams.begin_pass(stream, 0);
+        streams.begin_lap(stream, 0);
     }
     if let Some(handle) = streams.running.get(stream) {
         handle.feed(Input::StopAt(streams.rounds.stop_at(stream).cloned()));

@@ -2,14 +2,14 @@
 //! view), and reports replication's progress to the validator. Rates are the main stream's; lag and
 //! position are the oldest table's.
 //!
-//! A stream's `reached` is the position up to which it has committed everything. A `Probe` is here
-//! a sample for the performance profile, not the UPDATE that resolves a COMMIT. `self.core` is the
-//! coordinator.
+//! A stream's `reached` is the position up to which it has committed everything. A `QueueSample` is
+//! here a sample for the performance profile, not the UPDATE that resolves a COMMIT. `self.core` is
+//! the coordinator.
 
 use std::{sync::Arc, time::Duration};
 
 use dm_fence::{ReadPoint, StreamId};
-use dm_insight::profile::{Binlog, Probe};
+use dm_insight::profile::{Binlog, QueueSample};
 use dm_model::error::{Report, Retry};
 use dm_replication::engine::Status;
 use dm_runtime::clock;
@@ -65,9 +65,9 @@ impl Streams {
         (handle.status, handle.waits) = (status, waits);
 
         if stream == StreamId::MAIN {
-            let probe = handle.waits.probe.take();
+            let queue_sample = handle.waits.queue_sample.take();
             self.notify_validator();
-            return self.show(probe);
+            return self.show(queue_sample);
         }
 
         let cell = &self.ownership.context.cell;
@@ -93,7 +93,7 @@ impl Streams {
     }
 
     /// Updates the status that users and the leader see.
-    fn show(&mut self, probe: Option<Box<Probe>>) {
+    fn show(&mut self, queue_sample: Option<Box<QueueSample>>) {
         let main = self.running.main();
         let last = self.last_shown.take().map(|it| it.status);
         let Some(mut status) = main.map(|it| it.status.clone()).or(last) else { return };
@@ -160,12 +160,12 @@ impl Streams {
                 cell.metrics(),
             );
 
-            if let Some(probe) = probe {
+            if let Some(queue_sample) = queue_sample {
                 let is_read =
                     source.location.is_empty() || status.read.has_reached(&source.location);
                 let binlog = if is_read { Binlog::Exhausted } else { Binlog::HasMore };
                 let lag = view.main_stream_lag_ms(clock::wall()).map(Duration::from_millis);
-                totals.profiler.record(clock::monotonic_ms(), *probe, binlog, lag);
+                totals.profiler.record(clock::monotonic_ms(), *queue_sample, binlog, lag);
             }
 
             if let Some(sync) = view.replication_mut() {

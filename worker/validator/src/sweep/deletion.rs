@@ -101,7 +101,7 @@ async fn transact(
     for step in DELETION {
         let survey = &mut surveys[at];
         match step {
-            DeletionStep::Lock => deleter = Some(run.begin(survey.pass).await?),
+            DeletionStep::Lock => deleter = Some(run.begin(survey.traversal).await?),
             DeletionStep::Recount => {
                 batch = recount(deleter.as_mut().expect(IS_LOCKED), survey, &keys).await?;
             }
@@ -113,7 +113,7 @@ async fn transact(
 
                 let mut n_rows = 0;
                 for sql in statements::delete_surplus(&survey.plan.target, &batch.rows) {
-                    let deleted = deleter.delete(survey.pass.permit()?, &sql).await;
+                    let deleted = deleter.delete(survey.traversal.permit()?, &sql).await;
                     n_rows += deleted.map_err(|error| Error::of_server("target", error))?;
                 }
 
@@ -137,7 +137,7 @@ async fn transact(
                 }
             }
             DeletionStep::CheckMembers => {
-                let listed = &survey.pass.sweep.merge;
+                let listed = &survey.traversal.sweep.merge;
                 if !listed.is_confirmed_by(&run.merge(&listed.target).await?) {
                     return Err(Error::Stale);
                 }
@@ -154,11 +154,11 @@ async fn transact(
 /// Whether the rows may be deleted without being saved: nobody else has added rows to the table, or
 /// an operator has agreed to lose them. Refuses the survey if somebody has.
 async fn knows_origin(run: &mut Run<'_>, survey: &mut Survey<'_>) -> Result<bool> {
-    if survey.pass.permit()?.has_consent() {
+    if survey.traversal.permit()?.has_consent() {
         return Ok(true);
     }
 
-    match sweep::disposal(run.other_rows(survey.pass).await) {
+    match sweep::disposal(run.other_rows(survey.traversal).await) {
         Ok(disposal) => Ok(disposal == Disposal::Delete),
         Err(reason) => {
             survey.refusal = Some(reason.to_string());
@@ -172,7 +172,7 @@ async fn knows_origin(run: &mut Run<'_>, survey: &mut Survey<'_>) -> Result<bool
 async fn save(deleter: &mut Deleter<'_>, survey: &mut Survey<'_>, batch: &Batch) -> Result<u64> {
     let reader = &survey.plan.target;
     let select = |prefix: &str| statements::select_surplus(reader, &batch.rows, prefix);
-    let saved = deleter.save(survey.pass.permit()?, select).await;
+    let saved = deleter.save(survey.traversal.permit()?, select).await;
     let saved = saved.map_err(|error| Error::of_server("target", error));
 
     if let Err(Error::Database { source, .. }) = &saved
@@ -237,14 +237,14 @@ async fn require_members_rows(
     surveys: &mut [Survey<'_>],
     at: usize,
 ) -> Result<()> {
-    let Survey { pass, plan, key_tallies, .. } = &surveys[at];
+    let Survey { traversal, plan, key_tallies, .. } = &surveys[at];
     let missing = key_tallies.tallies().iter().filter(|(_, tally)| tally.is_missing());
     let keys = Rows::Keys(missing.take(N_SAMPLED).map(|(key, _)| key.clone()).collect());
 
     let mut n_missing: BTreeMap<Key, i64> = BTreeMap::new();
     let mut add = |row: &Row, n_rows| *n_missing.entry(row.key().to_vec()).or_default() += n_rows;
     keys.read(run.target().await?, &plan.target, "", |row| add(row, -1)).await?;
-    for (member, reader) in pass.sweep.merge.members.iter().zip(&plan.sources) {
+    for (member, reader) in traversal.sweep.merge.members.iter().zip(&plan.sources) {
         keys.read(run.sources.get(member.source_idx).await?, reader, "", |row| add(row, 1)).await?;
     }
 

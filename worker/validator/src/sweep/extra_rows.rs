@@ -23,9 +23,9 @@ use dm_validation::{
 use tokio::time::Instant;
 
 use super::{
-    pass::{Pass, Progress},
     run::Run,
     survey::{LOOKUP_KEYS, member_sides},
+    traversal::{Progress, Traversal},
 };
 use crate::{
     compare::parents,
@@ -37,13 +37,13 @@ use crate::{
 const REST_FACTOR: u32 = 20;
 
 /// Fails with [`Wait::ExtraRows`] while a row remains unexplained.
-pub(super) async fn review(run: &mut Run<'_>, pass: &mut Pass) -> Result<Progress> {
+pub(super) async fn review(run: &mut Run<'_>, traversal: &mut Traversal) -> Result<Progress> {
     let began = Instant::now();
-    if began < pass.review_at {
+    if began < traversal.review_at {
         return Err(Error::Wait(Wait::ExtraRows));
     }
 
-    let merge = &pass.sweep.merge;
+    let merge = &traversal.sweep.merge;
     let gate = run.gate();
     let rows = run.store.unexplained_rows(gate, &merge.target).await?;
     let awaits_repair = awaits_repair(run, merge).await?;
@@ -60,7 +60,7 @@ pub(super) async fn review(run: &mut Run<'_>, pass: &mut Pass) -> Result<Progres
     if ids_of(Some(ExtraRow::Unexplained)).is_empty() {
         return Ok(Progress::Advanced);
     }
-    pass.review_at = Instant::now() + began.elapsed() * REST_FACTOR;
+    traversal.review_at = Instant::now() + began.elapsed() * REST_FACTOR;
     Err(Error::Wait(Wait::ExtraRows))
 }
 

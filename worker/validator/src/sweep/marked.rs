@@ -4,8 +4,8 @@
 //! examines one chunk instead of all rows before it.
 //!
 //! A shard's *mark* is its value of the columns that name each row's shard, such as a shard column.
-//! A *pass* is here one walk through the merged table. A departure is *kept* if DM leaves its rows
-//! in the target, and *pending* while they are to be deleted.
+//! A *traversal* is here one walk through the merged table. A departure is *kept* if DM leaves its
+//! rows in the target, and *pending* while they are to be deleted.
 
 use std::{slice, time::Duration};
 
@@ -17,8 +17,8 @@ use dm_validation::{
 use tokio::time::Instant;
 
 use super::{
-    pass::{Pass, Progress},
     run::Run,
+    traversal::{Progress, Traversal},
 };
 use crate::error::{Error, Result};
 
@@ -29,35 +29,37 @@ const MAX_DELETED_ROWS: u64 = 2 * CHUNK_ROWS;
 const TIME_SLICE: Duration = Duration::from_secs(2);
 
 /// Deletes chunk by chunk, until the table ends or the time slice is over.
-pub(super) async fn advance(run: &mut Run<'_>, pass: &mut Pass) -> Result<Progress> {
+pub(super) async fn advance(run: &mut Run<'_>, traversal: &mut Traversal) -> Result<Progress> {
     let began = Instant::now();
     let swept = Progress::Finished(State::Swept);
-    let Some(side) = run.target_side(&pass.sweep.merge.target).await? else { return Ok(swept) };
+    let Some(side) = run.target_side(&traversal.sweep.merge.target).await? else {
+        return Ok(swept);
+    };
     // The plan serves only to cut the target table into chunks, so the table stands for both sides.
     let plan =
         TablePlan::new(Scope::AllShards, slice::from_ref(&side), &side).ok_or(Error::Stale)?;
-    pass.cursor.adapt(&plan);
+    traversal.cursor.adapt(&plan);
 
-    let marks = pass.permits.iter().map(|permit| match permit.rows() {
+    let marks = traversal.permits.iter().map(|permit| match permit.rows() {
         Rows::Marked { mark, .. } => Ok(mark.as_slice()),
         Rows::Any => Err(Error::Stale),
     });
     let marks: Vec<_> = marks.collect::<Result<_>>()?;
-    while !pass.cursor.is_at_end {
-        let chunk = pass.cursor.next_chunk(run.target().await?, &plan, CHUNK_ROWS).await?;
+    while !traversal.cursor.is_at_end {
+        let chunk = traversal.cursor.next_chunk(run.target().await?, &plan, CHUNK_ROWS).await?;
         let sql = statements::delete_marked(&plan.target, &chunk, &marks, MAX_DELETED_ROWS);
 
-        let mut deleter = run.begin(pass).await?;
+        let mut deleter = run.begin(traversal).await?;
         let sent_at = Instant::now();
-        let deleted = deleter.delete(pass.permit()?, &sql).await;
+        let deleted = deleter.delete(traversal.permit()?, &sql).await;
         let n_rows = deleted.map_err(|error| Error::of_server("target", error))?;
         let busy = sent_at.elapsed();
 
         // A new shard may have taken the mark of a kept departure just before an operator's
         // consent made that pending.
-        if n_rows > 0 && pass.sweep.departures.iter().any(|stored| stored.has_consent) {
+        if n_rows > 0 && traversal.sweep.departures.iter().any(|stored| stored.has_consent) {
             let merge = run.merge(&side.name).await?;
-            if !pass.sweep.departures.iter().all(|stored| merge.is_marked(stored)) {
+            if !traversal.sweep.departures.iter().all(|stored| merge.is_marked(stored)) {
                 return Err(Error::Stale);
             }
         }
@@ -65,7 +67,7 @@ pub(super) async fn advance(run: &mut Run<'_>, pass: &mut Pass) -> Result<Progre
 
         // If the DELETE has reached its limit, the same chunk is repeated.
         if n_rows < MAX_DELETED_ROWS {
-            pass.cursor.finish(&chunk);
+            traversal.cursor.finish(&chunk);
         }
 
         run.rest(busy).await;

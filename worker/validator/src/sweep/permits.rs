@@ -1,7 +1,7 @@
-//! Asks for the permits of the sweep's passes, and has the planner decide what each of them does in
-//! this iteration (internals/shard-merge.md, "Which rows DM may delete").
+//! Asks for the permits of the sweep's traversals, and has the planner decide what each of them
+//! does in this iteration (internals/shard-merge.md, "Which rows DM may delete").
 //!
-//! A *pass* is here one walk through a merged table.
+//! A *traversal* is here one walk through a merged table.
 
 use dm_config::task::DepartedShards;
 use dm_fence::departure::provenance::Request;
@@ -9,40 +9,40 @@ use dm_merge::sweep::Action;
 
 use super::{
     extra_rows,
-    pass::{Pass, Progress},
     run::Run,
+    traversal::{Progress, Traversal},
 };
 use crate::error::Result;
 
-/// Gives each pass its permits or an outcome. It is repeated before each of their steps.
-pub(super) async fn obtain(run: &mut Run<'_>, passes: &mut [Pass]) -> Result<()> {
-    if passes.is_empty() {
+/// Gives each traversal its permits or an outcome. It is repeated before each of their steps.
+pub(super) async fn obtain(run: &mut Run<'_>, traversals: &mut [Traversal]) -> Result<()> {
+    if traversals.is_empty() {
         return Ok(());
     }
 
     let is_configured = run.routes.subtask.config.departed_shards == DepartedShards::Delete;
     let requests: Vec<Vec<Request>> =
-        passes.iter().map(|pass| pass.sweep.requests(is_configured)).collect();
+        traversals.iter().map(|traversal| traversal.sweep.requests(is_configured)).collect();
     let gate = run.gate();
     run.revision = run.store.revision(gate).await?;
     let mut decisions = run.store.decide(gate, requests.concat()).await?.into_iter();
 
-    for (pass, requests) in passes.iter_mut().zip(&requests) {
+    for (traversal, requests) in traversals.iter_mut().zip(&requests) {
         let mut answers = Vec::new();
         for decision in decisions.by_ref().take(requests.len()) {
-            pass.watch = decision.watch;
+            traversal.watch = decision.watch;
             answers.push(decision.permit);
         }
 
-        pass.permits.clear();
-        match pass.sweep.next_action(answers) {
-            Action::Delete(permits) => pass.permits = permits,
+        traversal.permits.clear();
+        match traversal.sweep.next_action(answers) {
+            Action::Delete(permits) => traversal.permits = permits,
             Action::Review => {
-                let outcome = Box::pin(extra_rows::review(run, pass)).await;
-                pass.outcome = Some(run.note(outcome));
+                let outcome = Box::pin(extra_rows::review(run, traversal)).await;
+                traversal.outcome = Some(run.note(outcome));
             }
-            Action::Wait(wait) => pass.outcome = Some(Err(wait)),
-            Action::Keep(reason) => pass.outcome = Some(Ok(Progress::kept(&reason))),
+            Action::Wait(wait) => traversal.outcome = Some(Err(wait)),
+            Action::Keep(reason) => traversal.outcome = Some(Ok(Progress::kept(&reason))),
         }
     }
 

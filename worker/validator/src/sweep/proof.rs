@@ -2,8 +2,8 @@
 //! the rows deleted that no present shard has (internals/validation.md, "The sweep").
 //!
 //! A survey counts the rows of each key in the target and in the *members*, the shards that
-//! replication applies. It is *void* if a change has made its counts unreliable. A *pass* is here
-//! one walk through a merged table, and each iteration advances it by one survey.
+//! replication applies. It is *void* if a change has made its counts unreliable. A *traversal* is
+//! here one walk through a merged table, and each iteration advances it by one survey.
 //!
 //! Many tables share the windows and the wait for replication, so that a tenant's small tables need
 //! one iteration together. An error that concerns one of them ends the iteration only for that
@@ -18,10 +18,10 @@ use dm_validation::{
 
 use super::{
     deletion,
-    pass::{Pass, Progress},
     routes::Routes,
     run::Run,
     survey::{Rows, Survey},
+    traversal::{Progress, Traversal},
     window::Window,
 };
 use crate::{
@@ -38,26 +38,30 @@ enum Side {
     Target,
 }
 
-/// Sets the outcome of each pass that has run.
-pub(super) async fn advance(run: &mut Run<'_>, mut passes: Vec<&mut Pass>) {
+/// Sets the outcome of each traversal that has run.
+pub(super) async fn advance(run: &mut Run<'_>, mut traversals: Vec<&mut Traversal>) {
     // A source that is paused must not delay the tables in which it can have no shard.
-    let Some(source_idxs) = passes.first().map(|it| it.sweep.merge.source_idxs.clone()) else {
+    let Some(source_idxs) = traversals.first().map(|it| it.sweep.merge.source_idxs.clone()) else {
         return;
     };
-    passes.retain(|pass| pass.sweep.merge.source_idxs == source_idxs);
-    passes.truncate(MAX_TABLES);
+    traversals.retain(|traversal| traversal.sweep.merge.source_idxs == source_idxs);
+    traversals.truncate(MAX_TABLES);
 
-    let outcome = Box::pin(execute(run, &source_idxs, &mut passes)).await;
+    let outcome = Box::pin(execute(run, &source_idxs, &mut traversals)).await;
     if let Err(delay) = run.note(outcome) {
-        for pass in passes {
-            pass.outcome.get_or_insert_with(|| Err(delay.clone()));
+        for traversal in traversals {
+            traversal.outcome.get_or_insert_with(|| Err(delay.clone()));
         }
     }
 }
 
-async fn execute(run: &mut Run<'_>, source_idxs: &[usize], passes: &mut [&mut Pass]) -> Result<()> {
-    let was_delayed = passes.iter().any(|pass| pass.sweep.delay().is_some());
-    let mut unplanned = passes.iter_mut();
+async fn execute(
+    run: &mut Run<'_>,
+    source_idxs: &[usize],
+    traversals: &mut [&mut Traversal],
+) -> Result<()> {
+    let was_delayed = traversals.iter().any(|traversal| traversal.sweep.delay().is_some());
+    let mut unplanned = traversals.iter_mut();
     let mut windows = Vec::new();
     let mut surveys = Vec::new();
 
@@ -75,12 +79,12 @@ async fn execute(run: &mut Run<'_>, source_idxs: &[usize], passes: &mut [&mut Pa
                 }
 
                 // The definitions are read within the windows, which therefore show any later DDL.
-                for pass in unplanned.by_ref() {
-                    let prepared = Box::pin(Survey::prepare(run, pass)).await;
+                for traversal in unplanned.by_ref() {
+                    let prepared = Box::pin(Survey::prepare(run, traversal)).await;
                     match run.note(prepared) {
-                        Ok(Some((plan, rows))) => surveys.push(Survey::new(pass, plan, rows)),
-                        Ok(None) => pass.outcome = Some(Ok(Progress::Finished(State::Swept))),
-                        Err(delay) => pass.outcome = Some(Err(delay)),
+                        Ok(Some((plan, rows))) => surveys.push(Survey::new(traversal, plan, rows)),
+                        Ok(None) => traversal.outcome = Some(Ok(Progress::Finished(State::Swept))),
+                        Err(delay) => traversal.outcome = Some(Err(delay)),
                     }
                 }
             }
@@ -98,10 +102,10 @@ async fn execute(run: &mut Run<'_>, source_idxs: &[usize], passes: &mut [&mut Pa
             SurveyStep::CheckMembers => {
                 let records = run.store.roster().await?;
                 let targets: Vec<_> =
-                    surveys.iter().map(|it| it.pass.sweep.merge.target.clone()).collect();
+                    surveys.iter().map(|it| it.traversal.sweep.merge.target.clone()).collect();
                 for (survey, later) in surveys.iter_mut().zip(run.routes.merges(&records, &targets))
                 {
-                    survey.is_void |= !survey.pass.sweep.merge.is_confirmed_by(&later);
+                    survey.is_void |= !survey.traversal.sweep.merge.is_confirmed_by(&later);
                 }
             }
             SurveyStep::ReadTarget => read(run, &mut surveys, Side::Target).await,
@@ -127,7 +131,7 @@ async fn execute(run: &mut Run<'_>, source_idxs: &[usize], passes: &mut [&mut Pa
             Some(reason) => Ok(Progress::kept(&reason)),
             None => left.and_then(|undecided| move_cursor(&run.routes, survey, undecided)),
         };
-        survey.pass.outcome = Some(run.note(progress));
+        survey.traversal.outcome = Some(run.note(progress));
     }
 
     Ok(())
@@ -147,7 +151,7 @@ async fn read(run: &mut Run<'_>, surveys: &mut Vec<Survey<'_>>, side: Side) {
             Side::Target => Box::pin(survey.read_target(run)).await,
         };
         if let Err(delay) = run.note(outcome) {
-            survey.pass.outcome = Some(Err(delay));
+            survey.traversal.outcome = Some(Err(delay));
         } else {
             n_bytes += survey.key_tallies.n_bytes();
             surveys.push(survey);
@@ -162,18 +166,18 @@ fn suspects(survey: &Survey<'_>) -> Vec<Key> {
     suspects.map(|(key, _)| key.clone()).collect()
 }
 
-/// Advances the pass beyond the surveyed rows, and queues the `undecided` keys for another lookup.
-/// Fails if a lookup of such keys has decided none.
+/// Advances the traversal beyond the surveyed rows, and queues the `undecided` keys for another
+/// lookup. Fails if a lookup of such keys has decided none.
 fn move_cursor(
     routes: &Routes<'_>,
     survey: &mut Survey<'_>,
     undecided: Vec<Key>,
 ) -> Result<Progress> {
     let writer = undecided.iter().find_map(|key| survey.changed_by.get(key));
-    let writer = writer.map(|member_idx| &survey.pass.sweep.merge.members[*member_idx]);
+    let writer = writer.map(|member_idx| &survey.traversal.sweep.merge.members[*member_idx]);
     let writer = writer.map(|it| (routes.id(it.source_idx).to_owned(), it.name.clone()));
 
-    let cursor = &mut survey.pass.cursor;
+    let cursor = &mut survey.traversal.cursor;
     let n_undecided = undecided.len();
     cursor.undecided.extend(undecided);
 

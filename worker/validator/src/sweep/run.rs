@@ -2,8 +2,8 @@
 //! both methods share.
 //!
 //! A *sweeper* is the sweep of one subtask. Its methods are deletion by the column that names each
-//! row's shard, and deletion of the rows that no present shard has. A *pass* is here one walk
-//! through a merged table, and an *iteration* advances each pass by one step.
+//! row's shard, and deletion of the rows that no present shard has. A *traversal* is here one walk
+//! through a merged table, and an *iteration* advances each traversal by one step.
 
 use std::{
     sync::{Arc, OnceLock},
@@ -26,9 +26,9 @@ use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use super::{
-    pass::{Pass, Progress},
     routes::Routes,
     target_window::TargetWindow,
+    traversal::{Progress, Traversal},
 };
 use crate::{
     catalog::definition,
@@ -98,11 +98,12 @@ impl<'a> Run<'a> {
         if self.store.revision(gate).await? == self.revision { Ok(()) } else { Err(Error::Stale) }
     }
 
-    /// Looks at the changes of the pass's table that its permit does not account for, up to now.
-    pub(super) async fn other_rows(&mut self, pass: &Pass) -> OtherRows {
-        let Some(watch) = &pass.watch else { return OtherRows::Unknown };
+    /// Looks at the changes of the traversal's table that its permit does not account for, up to
+    /// now.
+    pub(super) async fn other_rows(&mut self, traversal: &Traversal) -> OtherRows {
+        let Some(watch) = &traversal.watch else { return OtherRows::Unknown };
         self.target_window
-            .look(self.subtask, &mut self.target, watch, &pass.sweep.merge.target)
+            .look(self.subtask, &mut self.target, watch, &traversal.sweep.merge.target)
             .await
     }
 
@@ -154,14 +155,15 @@ impl<'a> Run<'a> {
         self.routes.merges(&records, std::slice::from_ref(target)).pop().ok_or(Error::Stale)
     }
 
-    /// Begins a transaction, and locks the departures of `pass`. Dropping the result rolls it back.
-    pub(super) async fn begin(&mut self, pass: &Pass) -> Result<Deleter<'a>> {
+    /// Begins a transaction, and locks the departures of `traversal`. Dropping the result rolls it
+    /// back.
+    pub(super) async fn begin(&mut self, traversal: &Traversal) -> Result<Deleter<'a>> {
         let mut deleter = match self.deleter.take() {
             Some((deleter, used_at)) if used_at.elapsed() < IDLE_LIMIT => deleter,
             Some(_) | None => Box::pin(Deleter::connect(&self.subtask.config, self.fence)).await?,
         };
 
-        if deleter.begin(&pass.sweep.ids()).await? { Ok(deleter) } else { Err(Error::Stale) }
+        if deleter.begin(&traversal.sweep.ids()).await? { Ok(deleter) } else { Err(Error::Stale) }
     }
 
     /// Commits under the fence. Fails if this worker no longer owns the subtask, or a cutover has
@@ -182,51 +184,51 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Stores the outcome of one iteration of a pass, and returns whether it has advanced.
-    pub(super) async fn conclude(&mut self, pass: &mut Pass) -> Result<bool> {
-        let Some(mut outcome) = pass.outcome.take() else { return Ok(false) };
-        pass.last_run_at = Instant::now();
+    /// Stores the outcome of one iteration of a traversal, and returns whether it has advanced.
+    pub(super) async fn conclude(&mut self, traversal: &mut Traversal) -> Result<bool> {
+        let Some(mut outcome) = traversal.outcome.take() else { return Ok(false) };
+        traversal.last_run_at = Instant::now();
 
         if let Ok(progress) = &outcome {
-            let stored = self.store_progress(pass, progress).await;
+            let stored = self.store_progress(traversal, progress).await;
             outcome = self.note(stored).and(outcome);
         }
 
-        let table = &pass.sweep.merge.target;
+        let table = &traversal.sweep.merge.target;
         let delay = outcome.err().map(|wait| wait.to_delay(&self.subtask.config.id, table));
-        if pass.sweep.departures.iter().any(|stored| stored.delay != delay) {
+        if traversal.sweep.departures.iter().any(|stored| stored.delay != delay) {
             if let Some(delay) = &delay {
                 info!(%table, reason = delay.reason, "sweep delayed");
             }
-            self.store.set_delay(&pass.sweep.ids(), delay.as_ref()).await?;
+            self.store.set_delay(&traversal.sweep.ids(), delay.as_ref()).await?;
         }
 
         Ok(delay.is_none())
     }
 
-    /// Commits a transaction for the pass, which stores the departures' new state if the pass is
-    /// finished. Even an empty one raises the stored count of batches, which shows a cutover that
-    /// the pass advances.
-    async fn store_progress(&mut self, pass: &Pass, progress: &Progress) -> Result<()> {
-        let mut deleter = self.begin(pass).await?;
+    /// Commits a transaction for the traversal, which stores the departures' new state if the
+    /// traversal is finished. Even an empty one raises the stored count of batches, which shows a
+    /// cutover that the traversal advances.
+    async fn store_progress(&mut self, traversal: &Traversal, progress: &Progress) -> Result<()> {
+        let mut deleter = self.begin(traversal).await?;
         let Progress::Finished(state) = progress else { return self.commit(deleter).await };
 
-        // Fails unless the server that has the deletions of this pass still answers.
+        // Fails unless the server that has the deletions of this traversal still answers.
         self.store.ping().await?;
         let n_rows = deleter.finish(&self.subtask.config, state).await?;
-        if (pass.sweep.method, state) == (Method::Proof, &State::Swept)
-            && pass.sweep.departures.iter().any(|it| it.has_consent)
+        if (traversal.sweep.method, state) == (Method::Proof, &State::Swept)
+            && traversal.sweep.departures.iter().any(|it| it.has_consent)
         {
-            deleter.clear_table(pass.permit()?).await?;
+            deleter.clear_table(traversal.permit()?).await?;
         }
         self.commit(deleter).await?;
 
-        let table = &pass.sweep.merge.target;
+        let table = &traversal.sweep.merge.target;
         if let State::Kept { reason } = state {
             warn!(%table, reason, "the rows of a departed shard stay in the target");
         } else {
             info!(%table, n_rows, "the rows of departed shards are deleted");
-            (self.announce)(pass.sweep.swept(n_rows));
+            (self.announce)(traversal.sweep.swept(n_rows));
         }
 
         Ok(())

@@ -2,7 +2,7 @@
 //! that earlier chunks have left undecided (internals/validation.md, "The sweep").
 //!
 //! For each key, a *tally* counts the rows in the target and in the *members*, the shards that
-//! replication applies. A *pass* is here the walk through the whole table.
+//! replication applies. A *traversal* is here the walk through the whole table.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,8 +20,8 @@ use dm_validation::{
 };
 
 use super::{
-    pass::Pass,
     run::{Run, unparsed},
+    traversal::Traversal,
 };
 use crate::{
     catalog::parse,
@@ -36,7 +36,7 @@ const MAX_UNDECIDED: usize = 20_000;
 pub(super) const LOOKUP_KEYS: usize = 1_000;
 
 pub(super) struct Survey<'a> {
-    pub(super) pass: &'a mut Pass,
+    pub(super) traversal: &'a mut Traversal,
     /// With one source reader for each member.
     pub(super) plan: TablePlan,
     pub(super) rows: Rows,
@@ -63,12 +63,12 @@ impl<'a> Survey<'a> {
     /// Reads the current definitions, and chooses the rows. `None` if no leftover row can remain.
     pub(super) async fn prepare(
         run: &mut Run<'_>,
-        pass: &mut Pass,
+        traversal: &mut Traversal,
     ) -> Result<Option<(TablePlan, Rows)>> {
-        let Some(target) = run.target_side(&pass.sweep.merge.target).await? else {
+        let Some(target) = run.target_side(&traversal.sweep.merge.target).await? else {
             return Ok(None);
         };
-        let members = member_sides(run, &pass.sweep.merge.members).await?;
+        let members = member_sides(run, &traversal.sweep.merge.members).await?;
         // A plan needs a source, so without members the target stands in. Its reader is removed
         // below.
         let sources = if members.is_empty() { slice::from_ref(&target) } else { &members };
@@ -79,7 +79,7 @@ impl<'a> Survey<'a> {
             .filter(|plan| plan.has_unique_key || plan.unmatched_columns.is_empty())
             .ok_or(Error::Wait(Wait::Columns))?;
 
-        let cursor = &mut pass.cursor;
+        let cursor = &mut traversal.cursor;
         cursor.adapt(&plan);
         plan.sources.truncate(members.len());
 
@@ -96,8 +96,8 @@ impl<'a> Survey<'a> {
         Ok(Some((plan, rows)))
     }
 
-    pub(super) fn new(pass: &'a mut Pass, plan: TablePlan, rows: Rows) -> Self {
-        let cursor = &pass.cursor;
+    pub(super) fn new(traversal: &'a mut Traversal, plan: TablePlan, rows: Rows) -> Self {
+        let cursor = &traversal.cursor;
         let (key_tallies, evidence) = match &rows {
             Rows::Keys(keys) if plan.has_unique_key => (KeyTallies::of(keys), Evidence::Absence),
             Rows::Keys(keys) => (KeyTallies::of(keys), Evidence::Count),
@@ -110,7 +110,7 @@ impl<'a> Survey<'a> {
         };
 
         Self {
-            pass,
+            traversal,
             plan,
             rows,
             evidence,
@@ -126,17 +126,18 @@ impl<'a> Survey<'a> {
         run: &mut Run<'_>,
         isolation: Isolation,
     ) -> Result<()> {
-        let Self { pass, plan, rows, key_tallies, .. } = self;
+        let Self { traversal, plan, rows, key_tallies, .. } = self;
         let is_committed = isolation == Isolation::Committed;
         // An exact count must wait for the transactions that change those rows.
         let locks = is_committed && self.evidence == Evidence::Count;
         let suffix = if locks { " LOCK IN SHARE MODE" } else { "" };
 
-        for source_idx in &pass.sweep.merge.source_idxs {
+        for source_idx in &traversal.sweep.merge.source_idxs {
             run.sources.get(*source_idx).await?.set_isolation(isolation).await?;
         }
 
-        for (at, (member, reader)) in pass.sweep.merge.members.iter().zip(&plan.sources).enumerate()
+        for (at, (member, reader)) in
+            traversal.sweep.merge.members.iter().zip(&plan.sources).enumerate()
         {
             let take = |row: &Row| {
                 key_tallies.note(row.key(), |tally| {

@@ -21,7 +21,7 @@ use crate::{
     target_watch::Attribution,
 };
 
-/// One span for each position from which the passes of an iteration need the binlog.
+/// One span for each position from which the traversals of an iteration need the binlog.
 #[derive(Default)]
 pub(super) struct TargetWindow {
     spans: Vec<Span>,

@@ -72,12 +72,12 @@ impl Window {
     /// surveys.
     pub(super) async fn watch(&mut self, run: &mut Run<'_>, surveys: &[Survey<'_>]) -> Result<()> {
         let source = run.sources.get(self.source_idx).await?;
-        for (survey_idx, Survey { pass, plan, .. }) in surveys.iter().enumerate() {
+        for (survey_idx, Survey { traversal, plan, .. }) in surveys.iter().enumerate() {
             let mut add =
                 |name, role| self.watched.entry(name).or_default().push((survey_idx, role));
 
             for (at, (member, reader)) in
-                pass.sweep.merge.members.iter().zip(&plan.sources).enumerate()
+                traversal.sweep.merge.members.iter().zip(&plan.sources).enumerate()
             {
                 if member.source_idx != self.source_idx {
                     continue;
@@ -92,7 +92,7 @@ impl Window {
             }
 
             for other in
-                pass.sweep.merge.others.iter().filter(|it| it.source_idx == self.source_idx)
+                traversal.sweep.merge.others.iter().filter(|it| it.source_idx == self.source_idx)
             {
                 add(fold(&other.name), Role::Other);
             }
@@ -176,7 +176,7 @@ impl Window {
             // A table that was created without the binlog may become a member with its first row.
             if let Some((target, _)) = routes.route(self.source_idx, &event.table) {
                 for survey in surveys {
-                    survey.is_void |= fold(&survey.pass.sweep.merge.target) == target;
+                    survey.is_void |= fold(&survey.traversal.sweep.merge.target) == target;
                 }
             }
             return;

@@ -53,10 +53,10 @@ fn only_one_affected_row_holds_the_fence() {
     );
 }
 
-/// The batch is in the target or not; every probe's COMMIT may be lost, executed or not, any number
-/// of times; between them a new owner may take over. Whatever is concluded must be true.
+/// The batch is in the target or not; every fencing write's COMMIT may be lost, executed or not,
+/// any number of times; between them a new owner may take over. Whatever is concluded must be true.
 #[test]
-fn a_lost_commit_is_judged_truly_however_many_probes_are_lost_too() {
+fn a_lost_commit_is_judged_truly_however_many_fencing_writes_are_lost_too() {
     const BATCH: u32 = 77;
 
     let mut n_evaluated = 0;
@@ -70,20 +70,20 @@ fn a_lost_commit_is_judged_truly_however_many_probes_are_lost_too() {
     assert!(n_evaluated > 100, "the enumeration must not be empty: {n_evaluated}");
 }
 
-fn explore(row: &ProgressRow, lost_probes: u64, batch_committed: bool) -> usize {
-    if lost_probes > 5 {
+fn explore(row: &ProgressRow, n_lost_writes: u64, batch_committed: bool) -> usize {
+    if n_lost_writes > 5 {
         return 0;
     }
 
-    let verdict = classify_unknown_commit(&attempt(10, 77), lost_probes, Some(row));
-    let after_probe = match verdict {
+    let verdict = classify_unknown_commit(&attempt(10, 77), n_lost_writes, Some(row));
+    let after_write = match verdict {
         CommitVerdict::Committed { row_version } => {
-            assert!(batch_committed, "{row:?} after {lost_probes} lost probes");
+            assert!(batch_committed, "{row:?} after {n_lost_writes} lost fencing writes");
             assert_eq!(row_version, row.row_version);
             ProgressRow { row_version: row_version + 1, ..row.clone() }
         }
         CommitVerdict::NotCommitted { row_version } => {
-            assert!(!batch_committed, "{row:?} after {lost_probes} lost probes");
+            assert!(!batch_committed, "{row:?} after {n_lost_writes} lost fencing writes");
             assert_eq!(row_version, row.row_version);
             ProgressRow { row_version: row_version + 1, batch_crc: None, ..row.clone() }
         }
@@ -92,7 +92,8 @@ fn explore(row: &ProgressRow, lost_probes: u64, batch_committed: bool) -> usize 
         }
     };
 
-    // The probe is acknowledged (the verdict stands), or lost before or after it took effect.
+    // The fencing write is acknowledged (the verdict stands), or lost before or after it took
+    // effect.
     let superseded = ProgressRow {
         epoch: Epoch(8),
         row_version: row.row_version + 1,
@@ -100,12 +101,12 @@ fn explore(row: &ProgressRow, lost_probes: u64, batch_committed: bool) -> usize 
         ..row.clone()
     };
     assert_eq!(
-        classify_unknown_commit(&attempt(10, 77), lost_probes, Some(&superseded)),
+        classify_unknown_commit(&attempt(10, 77), n_lost_writes, Some(&superseded)),
         CommitVerdict::Fenced { owner: Epoch(8) }
     );
 
-    1 + explore(row, lost_probes + 1, batch_committed)
-        + explore(&after_probe, lost_probes + 1, batch_committed)
+    1 + explore(row, n_lost_writes + 1, batch_committed)
+        + explore(&after_write, n_lost_writes + 1, batch_committed)
 }
 
 #[test]

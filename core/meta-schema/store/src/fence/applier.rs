@@ -5,7 +5,7 @@
 //! transaction is rolled back, or its connection dropped (rule 5). An error at COMMIT is resolved
 //! by [`resolve_commit`] (rule 3). Only this connection writes the applier's progress row.
 //!
-//! A *probe* is the write that settles an unanswered COMMIT. The rule numbers refer to
+//! A *fencing write* is the write that settles an unanswered COMMIT. The rule numbers refer to
 //! exactly-once.md.
 //!
 //! The applier's caller keeps its own count of `row_version`. Each connection is registered in
@@ -78,8 +78,8 @@ pub struct Applier {
     /// Earlier connections of this applier that may still be alive on the server.
     pub(super) stale: Vec<RegisteredSession>,
     /// How far the stored `row_version` is ahead of the caller's count. The caller only counts its
-    /// own commits, but probes, DDL intents and DDLs increment the version too. So a fence expects
-    /// the sum of both.
+    /// own commits, but fencing writes, DDL intents and DDLs increment the version too. So a fence
+    /// expects the sum of both.
     pub(super) ahead: u64,
     pub(super) max_packet_bytes: usize,
     pub(super) answer_timeout: Duration,
@@ -783,7 +783,8 @@ fn failed_commit(error: Error) -> ApplierOutcome {
     }
 }
 
-/// The checksum of all statements. Always present, so that a batch's row differs from a probe's.
+/// The checksum of all statements. Always present, so that a batch's row differs from a fencing
+/// write's.
 fn checksum(statements: &[SqlWrite]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     for statement in statements {

@@ -389,9 +389,9 @@ pub(crate) fn touch_sql(
     )
 }
 
-/// The probe after a lost COMMIT. It keeps the checksum if and only if the transaction was
+/// The fencing write after a lost COMMIT. It keeps the checksum if and only if the transaction was
 /// committed.
-pub(crate) fn probe_sql(
+pub(crate) fn fencing_write_sql(
     target: &FenceTarget,
     applier: (StreamId, u16),
     row_version: u64,

@@ -326,9 +326,9 @@ pub(super) async fn are_complete(conn: &mut impl Reader, meta_schema: &str) -> R
     let columns = ADDED_COLUMNS.map(|(table, column, _)| {
         format!("SELECT {column} IS NULL FROM {schema}.`{table}` WHERE FALSE")
     });
-    let probe = [&tables[..], &columns[..]].concat().join(" UNION ALL ");
+    let check_sql = [&tables[..], &columns[..]].concat().join(" UNION ALL ");
 
-    match typed::execute(conn, &probe).await {
+    match typed::execute(conn, &check_sql).await {
         Ok(()) => Ok(true),
         Err(mysql_async::Error::Server(error)) if !error_number::ends_connection(error.code) => {
             Ok(false)

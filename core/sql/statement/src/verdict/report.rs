@@ -24,7 +24,7 @@ pub struct Report {
     /// The most calls first.
     pub findings: Vec<Finding>,
     /// What was not checked, the most calls first. A gap of unknown size has a count of 0.
-    pub gaps: Vec<Gap>,
+    pub gaps: Vec<CoverageGap>,
     /// The variables that every session had set by itself when it used the task's tables. `None`
     /// without such a session.
     pub own_variables: Option<Variables>,
@@ -99,7 +99,7 @@ pub struct Example {
 
 /// Statements that were not checked for one reason.
 #[derive(Debug, Clone)]
-pub struct Gap {
+pub struct CoverageGap {
     /// A sentence without its full stop, and without values.
     pub reason: String,
     /// How to have them checked, in sentences.

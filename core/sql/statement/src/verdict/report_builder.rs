@@ -9,7 +9,8 @@ use std::{cmp::Reverse, collections::BTreeMap};
 use dm_workload::{Sample, Variables};
 
 use crate::verdict::{
-    Cause, Count, Effect, Example, Finding, Gap, Report, Statement, Unchecked, report::words,
+    Cause, Count, CoverageGap, Effect, Example, Finding, Report, Statement, Unchecked,
+    report::words,
 };
 
 /// The number of digests that a finding or a gap lists.
@@ -104,7 +105,7 @@ impl ReportBuilder {
 
     /// Adds calls whose statements are not known. `n_calls` is 0 if their number is not known
     /// either.
-    pub fn add_gap(&mut self, reason: Unchecked, n_calls: u64) {
+    pub fn add_coverage_gap(&mut self, reason: Unchecked, n_calls: u64) {
         self.report.total.add(0, n_calls);
         self.report.has_unknown_statements = true;
         self.gaps.entry(reason).or_default().count.add(0, n_calls);
@@ -128,7 +129,7 @@ impl ReportBuilder {
 
     pub fn into_report(mut self, origins: Vec<String>) -> Report {
         if self.report.total.n_kinds == 0 && self.gaps.is_empty() {
-            self.add_gap(Unchecked::EmptyWorkload, 0);
+            self.add_coverage_gap(Unchecked::EmptyWorkload, 0);
         }
 
         let mut report = Report { origins, ..self.report };
@@ -138,7 +139,7 @@ impl ReportBuilder {
 
         for (reason, Group { count, statements }) in self.gaps {
             let (reason, remedy) = reason.describe();
-            report.gaps.push(Gap { reason, remedy, count, statements });
+            report.gaps.push(CoverageGap { reason, remedy, count, statements });
         }
 
         report.findings.sort_by_key(|it| Reverse(it.count.n_calls));
@@ -192,7 +193,7 @@ mod tests {
         assert!(!report.covers_writes_to("open Orders"));
 
         let mut incomplete = recorded();
-        incomplete.add_gap(Unchecked::PreparedStatements, 1);
+        incomplete.add_coverage_gap(Unchecked::PreparedStatements, 1);
         assert!(!incomplete.into_report(Vec::new()).covers_writes_to("paid"));
         assert!(!Report::default().covers_writes_to("paid"));
     }

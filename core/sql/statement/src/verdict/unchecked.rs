@@ -12,7 +12,8 @@ const CREATE: &str =
 const NOT_SENT: &str = "Not sent to a server";
 const BY_HAND: &str = "Try them in the target yourself.";
 
-/// The reason of a [`Gap`](crate::verdict::Gap). It has no values of the application.
+/// The reason of a [`CoverageGap`](crate::verdict::CoverageGap). It has no values of the
+/// application.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Unchecked {
     EmptyWorkload,

@@ -14,7 +14,7 @@ use dm_dumpfile::{
 use dm_model::{BinlogPosition, Flavor, GtidSet, Location};
 use dm_mysql::{
     Connector, Purpose, Result, facts,
-    probe::{self, Following},
+    inquiry::{self, Following},
     replica_status::{self, Replication},
     schema::{self, BinlogFile},
 };
@@ -79,7 +79,7 @@ async fn boundaries(
         let following = if is_end || position.offset == file.n_bytes {
             Some(Following::EndOfFile)
         } else {
-            probe::following(&mut conn, position).await?
+            inquiry::following(&mut conn, position).await?
         };
         let Some(following) = following else { continue };
 
@@ -88,13 +88,13 @@ async fn boundaries(
         // MariaDB manual, `BINLOG_GTID_POS`.
         let boundary = match (&end.gtid, following, files.next()) {
             (Some(GtidSet::MariaDb(_)), _, _) => {
-                Boundary::After(probe::gtids_before(&mut conn, Flavor::MariaDb, position).await?)
+                Boundary::After(inquiry::gtids_before(&mut conn, Flavor::MariaDb, position).await?)
             }
             (Some(executed), _, _) if is_end => Boundary::After(executed.clone()),
             (Some(_), Following::Transaction(Some(next)), _) => Boundary::Before(next),
             (Some(_), Following::EndOfFile, Some(next)) => {
                 let mut gtids =
-                    probe::gtids_before(&mut conn, Flavor::MySql, &start_of(next)).await?;
+                    inquiry::gtids_before(&mut conn, Flavor::MySql, &start_of(next)).await?;
                 gtids.union(&schema::gtid_purged(&mut conn, Flavor::MySql).await?);
                 Boundary::After(gtids)
             }

@@ -28,7 +28,7 @@ pub(crate) fn may_start_at(previous: &GtidSet, gtids: &GtidSet) -> bool {
 }
 
 /// A binary search for the newest file that is early enough. The caller reads the header of each
-/// file that `probe` names, and passes the result to `narrow`.
+/// file that `guess` names, and passes the result to `narrow`.
 #[derive(Debug)]
 pub(crate) struct FileSearch {
     low: usize,
@@ -41,7 +41,7 @@ impl FileSearch {
     }
 
     /// The index of the file to examine next.
-    pub(crate) fn probe(&self) -> Option<usize> {
+    pub(crate) fn guess(&self) -> Option<usize> {
         (self.low < self.high).then(|| self.low.midpoint(self.high))
     }
 

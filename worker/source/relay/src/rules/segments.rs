@@ -7,7 +7,7 @@
 
 /// The largest offset that the twelve digits of a name can hold.
 pub(crate) const MAX_OFFSET: u64 = 999_999_999_999;
-/// Without an upper bound, each probe is so many times further into the file.
+/// Without an upper bound, each guess is so many times further into the file.
 const GROWTH: u64 = 16;
 
 /// Ordered like the names.
@@ -35,33 +35,33 @@ pub(crate) struct PageSearch {
     /// Unless the segment was on a page already, it starts in `low..high`.
     low: u64,
     high: u64,
-    probe: u64,
+    guess: u64,
 }
 
 impl PageSearch {
-    /// `known` is 0, or the start of a segment that is not after `offset`. It is probed first,
+    /// `known` is 0, or the start of a segment that is not after `offset`. It is tried first,
     /// because a reader usually needs the next segment.
     pub(crate) fn new(known: u64, offset: u64) -> Self {
-        Self { offset, low: known, high: offset.saturating_add(1), probe: known }
+        Self { offset, low: known, high: offset.saturating_add(1), guess: known }
     }
 
     /// The offset from which to list the next page. `None`: the search has ended.
-    pub(crate) fn probe(&self) -> Option<u64> {
-        (self.low < self.high).then_some(self.probe)
+    pub(crate) fn guess(&self) -> Option<u64> {
+        (self.low < self.high).then_some(self.guess)
     }
 
-    /// Takes the page of the probe. Only the file's last page has fewer than `page_len` segments.
+    /// Takes the page of the guess. Only the file's last page has fewer than `page_len` segments.
     pub(crate) fn narrow(&mut self, page: &[Segment], page_len: usize) {
         let n_before = page.partition_point(|segment| segment.start <= self.offset);
         if n_before == 0 {
-            self.high = self.probe;
+            self.high = self.guess;
         } else if n_before < page_len {
             self.high = self.low;
         } else {
             self.low = page[n_before - 1].start + 1;
         }
 
-        self.probe = self.low.midpoint(self.high).min(self.low.saturating_mul(GROWTH));
+        self.guess = self.low.midpoint(self.high).min(self.low.saturating_mul(GROWTH));
     }
 }
 
@@ -89,7 +89,7 @@ mod tests {
         let mut search = PageSearch::new(0, offset);
         let mut found = None;
         let mut n_pages = 0;
-        while let Some(from) = search.probe() {
+        while let Some(from) = search.guess() {
             let rest = &all[all.partition_point(|segment| segment.start < from)..];
             let page = &rest[..rest.len().min(page_len)];
             found = found.max(page.iter().copied().rfind(|segment| segment.start <= offset));

@@ -189,7 +189,7 @@ impl Bucket {
     async fn search(&self, path: &str, offset: u64) -> Result<()> {
         let known = self.last_known(path, offset, |_| true).map_or(0, |segment| segment.start);
         let mut search = PageSearch::new(known, offset);
-        while let Some(from) = search.probe() {
+        while let Some(from) = search.guess() {
             search.narrow(&self.list_from(path, from, PAGE_LEN).await?, PAGE_LEN);
         }
 

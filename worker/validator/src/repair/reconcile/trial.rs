@@ -323,7 +323,7 @@ impl Trial<'_> {
         }
 
         for index in self.unique_keys {
-            Box::pin(self.probe(index, &tried)).await?;
+            Box::pin(self.find_duplicates_with_unchanged(index, &tried)).await?;
         }
 
         if let Some((expression, condition)) = self.outside_partitions().await? {
@@ -337,7 +337,11 @@ impl Trial<'_> {
 
     /// Finds the rows of the temporary table that would get a duplicate key in `index` of the real
     /// table, because a row that the repair does not change has their value.
-    async fn probe(&mut self, index: &Index, tried: &BTreeMap<Key, Found>) -> Result<()> {
+    async fn find_duplicates_with_unchanged(
+        &mut self,
+        index: &Index,
+        tried: &BTreeMap<Key, Found>,
+    ) -> Result<()> {
         let real = self.real.in_source();
         let temporary = self.temporary.in_source();
         let list = index.parts.iter().map(indexed_value).collect::<Vec<_>>().join(", ");

@@ -2,11 +2,11 @@
 //!
 //! Every transaction of an applier increments `row_version` in its progress row in the target, and
 //! stores a checksum there. So the applier reconnects, kills the old connection, and locks and
-//! reads that row. It then commits a *probe*, an UPDATE that increments the version again, so that
-//! the old transaction cannot commit later.
+//! reads that row. It then commits a *fencing write*, an UPDATE that increments the version again,
+//! so that the old transaction cannot commit later.
 //!
-//! [`dm_fence::classify_unknown_commit`] gives the verdict. It is valid only after the probe's own
-//! COMMIT was acknowledged.
+//! [`dm_fence::classify_unknown_commit`] gives the verdict. It is valid only after the fencing
+//! write's own COMMIT was acknowledged.
 
 use std::time::Duration;
 
@@ -21,14 +21,14 @@ use crate::{
     fence::{ApplierOutcome, row},
 };
 
-/// The result of one probe.
-enum ProbeResult {
+/// The result of one fencing write.
+enum FencingResult {
     Ended(ApplierOutcome),
     /// The transaction is not committed, and never will be.
     RolledBack,
     /// Not sent, or certainly not committed.
     Failed(Error),
-    /// The probe's own COMMIT was not answered.
+    /// The fencing write's own COMMIT was not answered.
     Lost(Error),
 }
 
@@ -47,13 +47,13 @@ impl Applier {
     ) -> ApplierOutcome {
         self.abandon();
 
-        let mut lost_probes = 0;
+        let mut n_lost_writes = 0;
         let mut last_error = None;
         let mut backoff =
             ExponentialBackoff::new(Duration::from_millis(80), Duration::from_secs(1));
 
-        // A probe's response may be lost too. Count such probes, because each may have incremented
-        // the version.
+        // A fencing write's response may be lost too. Count such fencing writes, because each may
+        // have incremented the version.
         for n_tries in 0..Self::RESOLVE_TRIES {
             if n_tries > 0 {
                 tokio::time::sleep(backoff.after_failure()).await;
@@ -62,16 +62,19 @@ impl Applier {
             let error = match self.open().await {
                 Err(ApplierOutcome::NotCommitted { error }) => error,
                 Err(outcome) => return outcome,
-                Ok(()) => match self.probe(attempt, owner_row_version, lost_probes).await {
-                    ProbeResult::Ended(outcome) => return outcome,
-                    ProbeResult::RolledBack => return ApplierOutcome::NotCommitted { error: lost },
-                    ProbeResult::Failed(error) => {
+                Ok(()) => match self.fencing_write(attempt, owner_row_version, n_lost_writes).await
+                {
+                    FencingResult::Ended(outcome) => return outcome,
+                    FencingResult::RolledBack => {
+                        return ApplierOutcome::NotCommitted { error: lost };
+                    }
+                    FencingResult::Failed(error) => {
                         self.abandon();
                         error
                     }
-                    ProbeResult::Lost(error) => {
+                    FencingResult::Lost(error) => {
                         self.abandon();
-                        lost_probes += 1;
+                        n_lost_writes += 1;
                         error
                     }
                 },
@@ -82,16 +85,16 @@ impl Applier {
         ApplierOutcome::Unresolved { error: last_error.unwrap_or(lost) }
     }
 
-    /// Locks and reads the progress row on the new connection, and commits the probe. `lost_probes`
-    /// is the number of earlier probes whose COMMIT got no answer.
-    async fn probe(
+    /// Locks and reads the progress row on the new connection, and commits the fencing write.
+    /// `n_lost_writes` is the number of earlier fencing writes whose COMMIT got no answer.
+    async fn fencing_write(
         &mut self,
         attempt: &Attempt,
         owner_row_version: u64,
-        lost_probes: u64,
-    ) -> ProbeResult {
+        n_lost_writes: u64,
+    ) -> FencingResult {
         let query_error = |source| Error::Query { doing: "resolve a lost commit", source };
-        let failed = |source| ProbeResult::Failed(query_error(source));
+        let failed = |source| FencingResult::Failed(query_error(source));
 
         let row = self.row();
         let Some(ApplierConnection { conn, .. }) = &mut self.connected else {
@@ -105,25 +108,25 @@ impl Applier {
         let which = row::Which::One(self.stream, self.applier);
         let rows = match row::owners(conn, &self.target, which).await {
             Ok(rows) => rows,
-            Err(error) => return ProbeResult::Failed(error.into()),
+            Err(error) => return FencingResult::Failed(error.into()),
         };
 
-        let verdict = classify_unknown_commit(attempt, lost_probes, rows.first());
+        let verdict = classify_unknown_commit(attempt, n_lost_writes, rows.first());
         let (committed, row_version) = match verdict {
             CommitVerdict::Committed { row_version } => (true, row_version),
             CommitVerdict::NotCommitted { row_version } => (false, row_version),
             CommitVerdict::Fenced { owner } => {
                 self.roll_back().await;
-                return ProbeResult::Ended(ApplierOutcome::Fenced { owner });
+                return FencingResult::Ended(ApplierOutcome::Fenced { owner });
             }
             CommitVerdict::Broken(breach) => {
                 self.roll_back().await;
-                return ProbeResult::Ended(ApplierOutcome::Broken(breach));
+                return FencingResult::Ended(ApplierOutcome::Broken(breach));
             }
         };
 
-        let probe = row::probe_sql(&self.target, row, row_version, committed);
-        if let Err(source) = conn.query_drop(probe).await {
+        let fencing_write = row::fencing_write_sql(&self.target, row, row_version, committed);
+        if let Err(source) = conn.query_drop(fencing_write).await {
             return failed(source);
         }
         if conn.affected_rows() != 1 {
@@ -134,12 +137,12 @@ impl Applier {
         // compared the progress rows with the acknowledged commits meanwhile.
         let mark = self.target.acknowledged().mark();
         if let Err(source) = fail_point::sent("probe", conn.query_drop("COMMIT")).await {
-            return ProbeResult::Lost(query_error(source));
+            return FencingResult::Lost(query_error(source));
         }
 
         tracing::info!(applier = self.applier, committed, "a lost COMMIT is resolved");
         if let Err(outcome) = self.acknowledge(row_version + 1, mark).await {
-            return ProbeResult::Ended(outcome);
+            return FencingResult::Ended(outcome);
         }
 
         fail_point::pass("resolved");
@@ -154,10 +157,10 @@ impl Applier {
         self.ahead = counted.ahead(owner_row_version).unwrap_or_default();
 
         if !committed {
-            return ProbeResult::RolledBack;
+            return FencingResult::RolledBack;
         }
 
-        ProbeResult::Ended(ApplierOutcome::Committed {
+        FencingResult::Ended(ApplierOutcome::Committed {
             affected: Vec::new(),
             batch_crc: attempt.batch_crc,
             resolved: true,

@@ -262,8 +262,8 @@ impl Applier {
             }
         };
 
-        // The packet can only still take effect if the server has not answered, and the probe has
-        // not resolved it either.
+        // The packet can only still take effect if the server has not answered, and the fencing
+        // write has not resolved it either.
         if !matches!(executed, Executed::Unknown(_)) || number.is_some() {
             self.target.known();
         }

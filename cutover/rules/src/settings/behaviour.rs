@@ -1,5 +1,6 @@
-//! Behaviour that no comparison of variables shows. A probe is a condition without tables that both
-//! servers evaluate. It matters if it holds in the source, and is false or fails in the target.
+//! Behaviour that no comparison of variables shows. A behaviour test is a condition without tables
+//! that both servers evaluate. It matters if it holds in the source, and is false or fails in the
+//! target.
 
 use std::collections::BTreeSet;
 
@@ -15,33 +16,33 @@ const COMMON_ZONES: [&str; 3] = ["America/New_York", "Europe/Berlin", "UTC"];
 const MAX_ZONES: usize = 20;
 
 /// A behaviour in which servers with default settings differ, so that only its use is reported.
-struct Probe {
+struct BehaviourTest {
     condition: &'static str,
     is_used_by: fn(&Text<'_>) -> bool,
     text: &'static str,
     assignment: Option<&'static str>,
 }
 
-const PROBES: [Probe; 4] = [
-    Probe {
+const BEHAVIOUR_TESTS: [BehaviourTest; 4] = [
+    BehaviourTest {
         condition: "@@global.max_recursive_iterations > 1000",
         is_used_by: |text| text.has("with recursive"),
         text: "recursive queries may be limited to 1,000 iterations",
         assignment: None,
     },
-    Probe {
+    BehaviourTest {
         condition: "@@global.local_infile",
         is_used_by: |text| text.has("local infile"),
         text: "LOAD DATA LOCAL is disabled",
         assignment: Some("local_infile = ON"),
     },
-    Probe {
+    BehaviourTest {
         condition: "'a' REGEXP '[[:<:]]a'",
         is_used_by: |text| contains(text, "[[:<:]]") || contains(text, "[[:>:]]"),
         text: r"a regular expression needs \b instead of [[:<:]] and [[:>:]]",
         assignment: None,
     },
-    Probe {
+    BehaviourTest {
         condition: r"REGEXP_REPLACE('a', '(a)', '\\1') = 'a'",
         is_used_by: |text| text.has("regexp_replace (") && contains(text, r"\\1"),
         text: r"REGEXP_REPLACE needs $1 instead of \1",
@@ -50,11 +51,11 @@ const PROBES: [Probe; 4] = [
 ];
 
 impl ApplicationSql<'_> {
-    /// The conditions for [`Settings::passed_probes`]. They need backslash escapes.
-    pub fn probes(&self) -> Vec<String> {
-        let used = PROBES.iter().filter(|probe| self.texts.iter().any(probe.is_used_by));
+    /// The conditions for [`Settings::true_conditions`]. They need backslash escapes.
+    pub fn test_conditions(&self) -> Vec<String> {
+        let used = BEHAVIOUR_TESTS.iter().filter(|test| self.texts.iter().any(test.is_used_by));
         let of_zones = self.zones().into_iter().map(|zone| knows(&zone));
-        used.map(|probe| probe.condition.to_owned()).chain(of_zones).collect()
+        used.map(|test| test.condition.to_owned()).chain(of_zones).collect()
     }
 
     fn zones(&self) -> BTreeSet<String> {
@@ -64,20 +65,20 @@ impl ApplicationSql<'_> {
 }
 
 impl Settings {
-    pub(super) fn failed_probes(
+    pub(super) fn failed_tests(
         &self,
         target: &Self,
         sql: &ApplicationSql<'_>,
     ) -> Vec<SettingDifference> {
         let is_lost = |condition: &str| {
-            self.passed_probes.contains(condition) && !target.passed_probes.contains(condition)
+            self.true_conditions.contains(condition) && !target.true_conditions.contains(condition)
         };
 
         let mut found = Vec::new();
-        for probe in PROBES.iter().filter(|probe| is_lost(probe.condition)) {
-            if let Some(used @ Use::By(_)) = sql.find(probe.is_used_by) {
-                let assignment = probe.assignment.map(str::to_owned);
-                let difference = SettingDifference::new(probe.condition, probe.text, assignment);
+        for test in BEHAVIOUR_TESTS.iter().filter(|test| is_lost(test.condition)) {
+            if let Some(used @ Use::By(_)) = sql.find(test.is_used_by) {
+                let assignment = test.assignment.map(str::to_owned);
+                let difference = SettingDifference::new(test.condition, test.text, assignment);
                 found.push(SettingDifference { used, ..difference });
             }
         }

@@ -6,29 +6,29 @@ use dm_model::error::Coded;
 use dm_mysql::{connection_limit::Shortage, inspector::Inspector};
 use futures::FutureExt;
 
-use super::{Findings, Probe};
+use super::{Findings, LiveCheck};
 use crate::verdict::{CheckState, Finding, FindingCode};
 
-/// One probe for each server, with the text that names it.
-pub(super) fn probes(subtasks: &[SubtaskConfig]) -> Vec<(Probe<'_>, String)> {
-    let mut probes = Vec::new();
+/// One live check for each server, with the text that names it.
+pub(super) fn live_checks(subtasks: &[SubtaskConfig]) -> Vec<(LiveCheck<'_>, String)> {
+    let mut live_checks = Vec::new();
     for subtask in subtasks.iter().filter(|subtask| subtask.mode.has_source()) {
         let mut demand = Demand::of_source(subtask);
         // Only a task with one source can be reversed.
         if subtasks.len() == 1 && subtask.mode.has_sync() {
             demand = demand.followed_by(Demand::of_reverse_writer(subtask));
         }
-        probes.push(probe("source", &subtask.from, demand));
+        live_checks.push(live_check("source", &subtask.from, demand));
     }
 
     if let Some(first) = subtasks.first().filter(|subtask| subtask.mode.has_target()) {
-        probes.push(probe("target", &first.target, Demand::of_target(subtasks)));
+        live_checks.push(live_check("target", &first.target, Demand::of_target(subtasks)));
     }
 
-    probes
+    live_checks
 }
 
-fn probe<'a>(role: &str, server: &'a DbConfig, demand: Demand) -> (Probe<'a>, String) {
+fn live_check<'a>(role: &str, server: &'a DbConfig, demand: Demand) -> (LiveCheck<'a>, String) {
     let desc = "check whether the account may open enough connections";
     let check = find(server, demand).boxed();
     (("conn_number", "account limit check", desc, check), format!("{role} {}", server.address()))

@@ -27,7 +27,7 @@ use dm_rules::{
     event_filter::{EventFilter, FilterDecision},
 };
 
-use crate::{gather::GatheredSource, probes::Findings, verdict::Finding};
+use crate::{gather::GatheredSource, live_checks::Findings, verdict::Finding};
 
 const RECONNECT: &str = "Reconnect the application, because open sessions keep the settings that \
                          the server had when they connected.";

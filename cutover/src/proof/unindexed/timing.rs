@@ -26,7 +26,7 @@ use crate::{Inventory, Migration, Result, TargetTable};
 const MIN_ROWS: u64 = 1_000;
 
 /// Times lookups in one server. It connects on demand.
-struct Probe<'a> {
+struct LookupTimer<'a> {
     config: &'a DbConfig,
     server: Option<Inspector>,
 }
@@ -36,10 +36,10 @@ pub(crate) async fn slow_tables<'a>(
     migration: &Migration,
     inventory: &'a Inventory,
 ) -> Result<Vec<&'a TargetTable>> {
-    let mut target = Probe { config: &migration.target, server: None };
+    let mut target = LookupTimer { config: &migration.target, server: None };
     let mut sources = Vec::new();
     for source in &migration.sources {
-        sources.push(Probe { config: &source.config.from, server: None });
+        sources.push(LookupTimer { config: &source.config.from, server: None });
     }
 
     let mut costs = Vec::new();
@@ -53,8 +53,8 @@ pub(crate) async fn slow_tables<'a>(
 /// How long the validators take to compare a change in each shard. It stops above the budget.
 async fn cost(
     table: &TargetTable,
-    sources: &mut [Probe<'_>],
-    target: &mut Probe<'_>,
+    sources: &mut [LookupTimer<'_>],
+    target: &mut LookupTimer<'_>,
 ) -> Result<Duration> {
     let Some(in_target) = table.create_sql.as_deref().and_then(|sql| side(&table.name, sql)) else {
         return Ok(Duration::ZERO);
@@ -82,7 +82,7 @@ async fn cost(
     Ok(total)
 }
 
-impl Probe<'_> {
+impl LookupTimer<'_> {
     async fn time(&mut self, reader: &Reader) -> Result<Duration> {
         if !may_scan(reader) {
             return Ok(Duration::ZERO);

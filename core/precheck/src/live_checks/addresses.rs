@@ -10,7 +10,7 @@ use futures::future::join_all;
 use super::Findings;
 use crate::verdict::{Finding, FindingCode};
 
-pub(super) fn probe(db: &DbConfig) -> Option<super::Probe<'_>> {
+pub(super) fn live_check(db: &DbConfig) -> Option<super::LiveCheck<'_>> {
     let desc = "check whether each address could take over";
     db.has_several_addresses()
         .then(|| ("server_id", "addresses check", desc, Box::pin(check(db)) as _))

@@ -1,7 +1,7 @@
-//! A *pass* is a [`Sweep`] that this subtask runs: it adds how far the walk through the table has
-//! got.
+//! A *traversal* is a [`Sweep`] that this subtask runs: it adds how far the walk through the table
+//! has got.
 //!
-//! This is a pass of the sweep, not of validation. All passes advance by one step in each
+//! All traversals advance by one step in each
 //! *iteration*.
 
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ use crate::{
     subtask::OWN,
 };
 
-pub(super) struct Pass {
+pub(super) struct Traversal {
     /// As of the start of this iteration.
     pub(super) sweep: Sweep,
     /// Those of this iteration: one for each mark, or one for the whole table.
@@ -29,7 +29,7 @@ pub(super) struct Pass {
     /// How far the permit for the whole table accounts for the target's binlog.
     pub(super) watch: Option<Watch>,
     pub(super) cursor: Cursor,
-    /// The result of this iteration, if the pass has run in it.
+    /// The result of this iteration, if the traversal has run in it.
     pub(super) outcome: Option<std::result::Result<Progress, Wait>>,
     pub(super) last_run_at: Instant,
     /// When the extra rows that delay it are looked up again.
@@ -58,7 +58,7 @@ pub(super) struct Cursor {
     key: String,
 }
 
-impl Pass {
+impl Traversal {
     fn new(sweep: Sweep) -> Self {
         Self {
             sweep,
@@ -71,12 +71,12 @@ impl Pass {
         }
     }
 
-    /// Fails unless the pass has its permits for this iteration.
+    /// Fails unless the traversal has its permits for this iteration.
     pub(super) fn permit(&self) -> Result<&Permit> {
         self.permits.first().ok_or(Error::Stale)
     }
 
-    /// Whether the pass has yet to run in this iteration.
+    /// Whether the traversal has yet to run in this iteration.
     pub(super) fn is_due(&self) -> bool {
         self.outcome.is_none()
     }
@@ -125,10 +125,10 @@ impl Cursor {
     }
 }
 
-/// Makes `passes` those that this subtask has to run, the one that has waited longest first.
+/// Makes `traversals` those that this subtask has to run, the one that has waited longest first.
 /// `ignores_case` describes the target.
 pub(super) fn assign(
-    passes: &mut Vec<Pass>,
+    traversals: &mut Vec<Traversal>,
     routes: &Routes<'_>,
     records: &Roster,
     ignores_case: bool,
@@ -145,17 +145,17 @@ pub(super) fn assign(
     let is_own = |it: &StoredDeparture| routes.source_idx(&it.source).or(first_source) == Some(OWN);
 
     let targets: Vec<TableName> = by_target.keys().cloned().collect();
-    let mut former = std::mem::take(passes);
+    let mut former = std::mem::take(traversals);
     for (merge, pending) in routes.merges(records, &targets).iter().zip(by_target.into_values()) {
         for mut sweep in Sweep::plan(merge, pending, is_own) {
             let begun =
                 former.iter().position(|it| sweep.continues(&it.sweep, it.cursor.has_moved()));
-            passes.push(match begun {
-                Some(at) => Pass { sweep, ..former.swap_remove(at) },
-                None => Pass::new(sweep),
+            traversals.push(match begun {
+                Some(at) => Traversal { sweep, ..former.swap_remove(at) },
+                None => Traversal::new(sweep),
             });
         }
     }
 
-    passes.sort_by_key(|pass| pass.last_run_at);
+    traversals.sort_by_key(|traversal| traversal.last_run_at);
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use dm_config::SubtaskConfig;
 use dm_ddl::table::{ForeignKey, IndexKind, IndexOn, Table};
 use dm_model::{TableName, human::short_list};
-use dm_mysql::{Connector, Purpose, Result, probe, session_setup::RESTRICT_FOREIGN_KEYS};
+use dm_mysql::{Connector, Purpose, Result, inquiry, session_setup::RESTRICT_FOREIGN_KEYS};
 
 use crate::{Finding, gather::GatheredServers};
 
@@ -38,7 +38,7 @@ pub(super) async fn find(subtask: &SubtaskConfig, seen: &GatheredServers) -> Res
     }
 
     let mut conn = Connector::new(&subtask.target, Purpose::TargetWrite).connect().await?;
-    let is_restricted = probe::is_on_in_session(&mut conn, RESTRICT_FOREIGN_KEYS).await?;
+    let is_restricted = inquiry::is_on_in_session(&mut conn, RESTRICT_FOREIGN_KEYS).await?;
     let _closed = conn.disconnect().await;
     if !is_restricted {
         return Ok(Vec::new());

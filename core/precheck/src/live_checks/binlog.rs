@@ -16,14 +16,17 @@ use dm_mysql::{
 use futures::FutureExt;
 use tokio::time::timeout;
 
-use super::{Findings, Probe};
+use super::{Findings, LiveCheck};
 use crate::{gather::GatheredSource, verdict::Finding};
 
 /// How long the precheck looks for row events. A cutover looks again, and for longer.
 const SEARCH_LIMIT: Duration = Duration::from_secs(3);
 
-pub(super) fn probes<'a>(subtask: &'a SubtaskConfig, source: &'a GatheredSource) -> Vec<Probe<'a>> {
-    let mut probes = vec![
+pub(super) fn live_checks<'a>(
+    subtask: &'a SubtaskConfig,
+    source: &'a GatheredSource,
+) -> Vec<LiveCheck<'a>> {
+    let mut live_checks = vec![
         (
             "binlog_db",
             "binlog_do_db/binlog_ignore_db check",
@@ -47,10 +50,10 @@ pub(super) fn probes<'a>(subtask: &'a SubtaskConfig, source: &'a GatheredSource)
     if let Some(warning) = source.facts.galera.and_then(GaleraGtids::warning) {
         let desc = "check whether the source's GTIDs hold on the other nodes of its cluster";
         let check = std::future::ready(Ok(vec![Finding::warn(warning.to_owned())]));
-        probes.push(("server_id", "wsrep_gtid_mode check", desc, check.boxed()));
+        live_checks.push(("server_id", "wsrep_gtid_mode check", desc, check.boxed()));
     }
 
-    probes
+    live_checks
 }
 
 async fn binlog_db(subtask: &SubtaskConfig, source: &GatheredSource) -> Findings {

@@ -1,6 +1,6 @@
 //! The prechecks of a task that run queries of their own, such as those for binlog filters,
-//! connection limits and the task file's start position (`meta`). They are called *probes* here,
-//! which has nothing to do with the probe after a COMMIT. A failed query gives a warning, unless
+//! connection limits and the task file's start position (`meta`). They are called *live checks*.
+//! A failed query gives a warning, unless
 //! the check protects rows.
 //!
 //! Of the task mode, `has_dump` means that the task reads existing rows from the source, `has_load`
@@ -28,7 +28,7 @@ use dm_config::{
 };
 use dm_ddl::table::{Column, Table};
 use dm_model::{BinlogPosition, GtidSet, TableName, error::Report};
-use dm_mysql::{Connector, Purpose, inspector::Inspector, probe, schema};
+use dm_mysql::{Connector, Purpose, inquiry, inspector::Inspector, schema};
 use futures::{FutureExt, future::BoxFuture};
 use tokio::time::timeout;
 
@@ -44,7 +44,7 @@ const ENCRYPTION_HEADER_BYTES: u64 = 512;
 type Findings = dm_mysql::Result<Vec<Finding>>;
 
 /// The name in `ignore-checking-items`, the name and the description in the answer, and the check.
-type Probe<'a> = (&'static str, &'static str, &'static str, BoxFuture<'a, Findings>);
+type LiveCheck<'a> = (&'static str, &'static str, &'static str, BoxFuture<'a, Findings>);
 
 pub async fn of_task(
     subtasks: &[SubtaskConfig],
@@ -52,24 +52,27 @@ pub async fn of_task(
     checkpoints: Checkpoints,
     is_ignored: &(dyn Fn(&str) -> bool + Sync),
 ) -> Vec<Check> {
-    let mut probes = Vec::new();
+    let mut live_checks = Vec::new();
     for (subtask, both) in
         subtasks.iter().zip(seen).filter(|(subtask, _)| subtask.mode.has_source())
     {
         let Ok(source) = &both.source else { continue };
 
-        probes.extend(
+        live_checks.extend(
             of_source(subtask, source)
-                .map(|probe| (probe, format!("source {}", subtask.id.source))),
+                .map(|live_check| (live_check, format!("source {}", subtask.id.source))),
         );
 
-        probes.push((old_formats::probe(subtask, both), format!("source {}", subtask.id.source)));
+        live_checks.push((
+            old_formats::live_check(subtask, both),
+            format!("source {}", subtask.id.source),
+        ));
         if subtask.mode.has_dump() && subtask.mode.has_sync() {
             let desc =
                 "check whether tables without snapshots can be copied while they are written";
             let check = snapshots::find(subtask, source, seen, checkpoints).boxed();
-            let probe = (snapshots::ITEM, snapshots::NAME, desc, check);
-            probes.push((probe, format!("source {}", subtask.id.source)));
+            let live_check = (snapshots::ITEM, snapshots::NAME, desc, check);
+            live_checks.push((live_check, format!("source {}", subtask.id.source)));
         }
 
         let tables = with_generated_keys(both);
@@ -77,23 +80,25 @@ pub async fn of_task(
         // way may have got other values.
         if !subtask.mode.has_load() && !tables.is_empty() {
             let desc = "check whether the target may have generated its own invisible primary keys";
-            let probe = (
+            let live_check = (
                 "invisible_primary_key",
                 "invisible primary key check",
                 desc,
                 generated_keys(subtask, tables).boxed(),
             );
-            probes.push((probe, format!("source {}", subtask.id.source)));
+            live_checks.push((live_check, format!("source {}", subtask.id.source)));
         }
     }
 
     if let Some(first) = subtasks.first().filter(|it| it.mode.has_target()) {
-        probes.extend(addresses::probe(&first.target).map(|probe| (probe, String::new())));
+        live_checks.extend(
+            addresses::live_check(&first.target).map(|live_check| (live_check, String::new())),
+        );
         if !first.target.accept_unencrypted_tables {
             let desc =
                 "check whether the tables that a source encrypts are encrypted in the target";
             let check = encrypted_tables::find(subtasks, seen).boxed();
-            probes.push((("encryption", encrypted_tables::NAME, desc, check), String::new()));
+            live_checks.push((("encryption", encrypted_tables::NAME, desc, check), String::new()));
         }
 
         // Appliers are opened only when there is work for them, so a smaller limit may be enough.
@@ -101,25 +106,28 @@ pub async fn of_task(
             subtasks.iter().map(|subtask| u64::from(subtask.sync.worker_count) + 3).sum();
         let check = connections(&first.target, n_needed, CheckState::Warn).boxed();
         let desc = "check whether the target allows enough connections";
-        probes.push((("conn_number", "loader_conn_number_checker", desc, check), String::new()));
+        live_checks
+            .push((("conn_number", "loader_conn_number_checker", desc, check), String::new()));
     }
 
     if let Some(first) = subtasks.first().filter(|it| it.mode.has_load()) {
         let desc = "check whether the target tables are empty";
         let check = target_rows::find(&first.target, subtasks, seen, checkpoints).boxed();
-        probes.push((("downstream_table_empty", target_rows::NAME, desc, check), String::new()));
+        live_checks
+            .push((("downstream_table_empty", target_rows::NAME, desc, check), String::new()));
 
         for (subtask, both) in subtasks.iter().zip(seen) {
             let desc = "check whether the target accepts the foreign keys";
             let check = foreign_keys::find(subtask, both).boxed();
             let source = format!("source {}", subtask.id.source);
-            probes.push((("table_schema", "foreign key check", desc, check), source));
+            live_checks.push((("table_schema", "foreign key check", desc, check), source));
         }
 
         if first.mode.has_source() {
             let desc = "check whether the target's databases have the sources' default collations";
             let check = database_defaults::find(&first.target, subtasks, seen).boxed();
-            probes.push((("table_schema", database_defaults::NAME, desc, check), String::new()));
+            live_checks
+                .push((("table_schema", database_defaults::NAME, desc, check), String::new()));
         }
     }
 
@@ -127,19 +135,19 @@ pub async fn of_task(
     {
         let desc = "check whether one source replicates the tables of another";
         let check = replicas::find(subtasks, seen).boxed();
-        probes.push(((replicas::ITEM, replicas::NAME, desc, check), String::new()));
+        live_checks.push(((replicas::ITEM, replicas::NAME, desc, check), String::new()));
     }
 
     if subtasks.iter().any(|subtask| subtask.mode.has_target() && !subtask.mode.reads_dump()) {
         let desc = "check whether shards have the same keys";
         let check = collisions::find(subtasks, seen, checkpoints).boxed();
-        probes.push((("auto_increment_ID", collisions::NAME, desc, check), String::new()));
+        live_checks.push((("auto_increment_ID", collisions::NAME, desc, check), String::new()));
     }
 
-    probes.extend(account_limits::probes(subtasks));
-    probes.retain(|((item, ..), _)| !is_ignored(item));
+    live_checks.extend(account_limits::live_checks(subtasks));
+    live_checks.retain(|((item, ..), _)| !is_ignored(item));
     let mut checks = Vec::new();
-    for ((_, name, desc, check), extra) in probes {
+    for ((_, name, desc, check), extra) in live_checks {
         let severity =
             if [target_rows::NAME, encrypted_tables::NAME, snapshots::NAME].contains(&name) {
                 CheckState::Fail
@@ -181,15 +189,15 @@ pub async fn of_task(
 fn of_source<'a>(
     subtask: &'a SubtaskConfig,
     source: &'a GatheredSource,
-) -> impl Iterator<Item = Probe<'a>> {
-    let mut probes = Vec::new();
+) -> impl Iterator<Item = LiveCheck<'a>> {
+    let mut live_checks = Vec::new();
     if subtask.mode.has_sync() {
-        probes.extend(binlog::probes(subtask, source));
+        live_checks.extend(binlog::live_checks(subtask, source));
     }
 
     if subtask.read_replica.is_some() && (subtask.mode.has_dump() || subtask.scans_replica) {
         let desc = "check whether rows can be read from the replica";
-        probes.push((
+        live_checks.push((
             "read_replica",
             "read replica check",
             desc,
@@ -199,7 +207,12 @@ fn of_source<'a>(
 
     if subtask.meta.is_some() {
         let desc = "check whether the binlog can be read from `meta` on";
-        probes.push(("meta_position", "meta position check", desc, meta(subtask, source).boxed()));
+        live_checks.push((
+            "meta_position",
+            "meta position check",
+            desc,
+            meta(subtask, source).boxed(),
+        ));
     }
 
     if subtask.mode.has_dump() {
@@ -207,11 +220,11 @@ fn of_source<'a>(
         let n_needed = u64::from(extra.threads.unwrap_or(subtask.dump.threads)) + 2;
         let desc = "check whether the source allows enough connections";
         let check = connections(subtask.copy_from(), n_needed, CheckState::Fail);
-        probes.push(("conn_number", "dumper_conn_number_checker", desc, check.boxed()));
+        live_checks.push(("conn_number", "dumper_conn_number_checker", desc, check.boxed()));
 
         if subtask.mode.has_load() {
             let desc = "check whether the copy needs a read view for a long time";
-            probes.push((
+            live_checks.push((
                 "table_schema",
                 read_views::NAME,
                 desc,
@@ -221,7 +234,7 @@ fn of_source<'a>(
 
         if let Ok(Some(filter)) = subtask.dump.filter() {
             let desc = "check whether `where` fits every table";
-            probes.push((
+            live_checks.push((
                 "table_schema",
                 "dump condition check",
                 desc,
@@ -231,7 +244,7 @@ fn of_source<'a>(
     }
 
     let desc = "check whether the source has views, triggers, stored routines or events";
-    probes.push((
+    live_checks.push((
         "table_schema",
         notices::OBJECTS,
         desc,
@@ -240,7 +253,7 @@ fn of_source<'a>(
 
     if subtask.mode.has_sync() && source.facts.log_bin && !subtask.enable_relay {
         let desc = "check whether the source keeps its binlogs long enough";
-        probes.push((
+        live_checks.push((
             "binlog_enable",
             notices::RETENTION,
             desc,
@@ -248,8 +261,8 @@ fn of_source<'a>(
         ));
     }
 
-    probes.extend(addresses::probe(&subtask.from));
-    probes.into_iter()
+    live_checks.extend(addresses::live_check(&subtask.from));
+    live_checks.into_iter()
 }
 
 /// The target tables that have a generated invisible primary key, as their source table has.
@@ -295,7 +308,7 @@ async fn generated_keys(subtask: &SubtaskConfig, tables: BTreeSet<&TableName>) -
 /// `max_connections` is less than that. A limit of 0 means unlimited.
 async fn connections(server: &DbConfig, n_needed: u64, too_few: CheckState) -> Findings {
     let mut conn = Connector::new(server, Purpose::Check).connect().await?;
-    let (limit, n_used) = probe::connections(&mut conn).await?;
+    let (limit, n_used) = inquiry::connections(&mut conn).await?;
     let provider = dm_mysql::facts(&mut conn).await?.provider;
     let _closed = conn.disconnect().await;
 
@@ -367,7 +380,7 @@ pub(super) async fn start_problem(
                 {
                     false
                 }
-                Some(file) => !probe::is_event_start(&mut conn, &file.name, offset).await?,
+                Some(file) => !inquiry::is_event_start(&mut conn, &file.name, offset).await?,
                 None => false,
             };
 
@@ -388,7 +401,7 @@ async fn condition(
     let mut conn = Connector::new(subtask.copy_from(), Purpose::Check).connect().await?;
     let mut findings = Vec::new();
     for table in &source.tables {
-        let error = probe::condition_error(&mut conn, &table.name, &filter).await?;
+        let error = inquiry::condition_error(&mut conn, &table.name, &filter).await?;
         findings.extend(
             error.map(|error| {
                 Finding::fail(format!("`where` does not fit {}: {error}", table.name))

@@ -16,14 +16,14 @@ use super::{
 
 /// The queries for one table.
 #[derive(Debug)]
-pub struct Probe {
+pub struct BoundQueries {
     name: TableName,
     table_def: Table,
     key: ChunkKey,
     columns: Vec<TextColumn>,
 }
 
-impl Probe {
+impl BoundQueries {
     /// `None` if the table has no chunk key, or one with a prefix, whose scan cannot end at an
     /// upper bound.
     pub fn new(name: &TableName, table_def: &Table) -> Option<Self> {

@@ -8,7 +8,7 @@ use dm_mysql::inspector::Inspector;
 use dm_rules::block_allow::UNENCODED_NAME;
 use futures::FutureExt;
 
-use super::{Findings, Probe};
+use super::{Findings, LiveCheck};
 use crate::{
     gather::{GatheredServers, GatheredSource, SourceTable},
     verdict::Finding,
@@ -22,7 +22,10 @@ const MARKS_OLD_FORMAT: (u16, u16, u16) = (10, 5, 1);
 const OLD_FRACTIONS: &str =
     "fractional seconds in the format of MariaDB 5.3 to 10.0, which DM cannot read from the binlog";
 
-pub(super) fn probe<'a>(subtask: &'a SubtaskConfig, both: &'a GatheredServers) -> Probe<'a> {
+pub(super) fn live_check<'a>(
+    subtask: &'a SubtaskConfig,
+    both: &'a GatheredServers,
+) -> LiveCheck<'a> {
     let check = async move {
         let mut findings = unencoded_databases(subtask, both);
         if let Ok(source) = &both.source {
