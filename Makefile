@@ -180,11 +180,20 @@ lives: setup build
 # One throttled copy under writes and DDL, for TIME seconds (two hours by default) and with little CPU time. It must end with equal
 # rows, and the worker's memory must stay flat. PROGRAMS names a folder with optimised programs. docs/development/proofs.md.
 .PHONY: soak-copy
-COPY_TIME = $(if $(filter file,$(origin TIME)),7200,$(TIME))
+LONG_TIME = $(if $(filter file,$(origin TIME)),7200,$(TIME))
 ## Test: Copy slowly under writes for TIME seconds (7200), and watch the memory
 soak-copy: setup build
-	DM_SOAK=$(COPY_TIME) DM_SEED=$(SEED) $(if $(PROGRAMS),DM_PROGRAMS=$(abspath $(PROGRAMS))) \
+	DM_SOAK=$(LONG_TIME) DM_SEED=$(SEED) $(if $(PROGRAMS),DM_PROGRAMS=$(abspath $(PROGRAMS))) \
 		$(CASES) rounds::long_copy:: -- --ignored --nocapture
+
+# Three masters and two workers merge tenants for TIME seconds, under writes, rollouts, sign-ups, departures and faults; TIME=300 is a
+# trial. It builds optimised programs, unless PROGRAMS names a folder with some. docs/development/soak.md.
+.PHONY: soak-merge
+## Test: Merge tenants under faults for TIME seconds (7200), and report what grows
+soak-merge: setup
+	$(if $(PROGRAMS),,$(BUILD_OPTIMISED))
+	DM_SOAK=$(LONG_TIME) DM_SEED=$(SEED) DM_PROGRAMS=$(abspath $(or $(PROGRAMS),$(CACHE)/target-release/release)) \
+		$(CASES) tenants::lives::soak:: -- --ignored --nocapture
 
 # The differential run on the schema history of a real application: the .sql files of FOLDER, with random rows between their statements.
 # PAIR='mysql-8.0 to tidb' chooses the servers. docs/development/proofs.md.

@@ -197,6 +197,34 @@ pub fn binary(program: &str) -> Result<PathBuf> {
     })
 }
 
+/// Copies dm-master, dm-worker and dmctl into `folder`, so that a build during a long test does not
+/// replace them. They come from the folder that `DM_PROGRAMS` names, or else from this build.
+///
+/// # Errors
+/// A program is missing.
+pub fn copy_programs(folder: &Path) -> Result<()> {
+    let chosen = std::env::var_os("DM_PROGRAMS");
+    for program in ["dm-master", "dm-worker", "dmctl"] {
+        let original = match &chosen {
+            Some(programs) => Path::new(programs).join(program),
+            None => binary(program)?,
+        };
+        fs::copy(&original, folder.join(program))
+            .with_context(|| format!("copy {}", original.display()))?;
+    }
+
+    Ok(())
+}
+
+/// The anonymous memory of a process, resident or swapped out; `None` if it has exited. The pages
+/// of its program do not count, because the kernel drops them when other processes need memory.
+pub fn memory_kib(pid: u32) -> Option<u64> {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    let field =
+        |name: &str| status.split_once(name)?.1.split_whitespace().next()?.parse::<u64>().ok();
+    Some(field("RssAnon:")? + field("VmSwap:").unwrap_or(0))
+}
+
 /// A free port of 127.0.0.1 that no other test gets while this process lives, so a server can
 /// restart on it.
 ///

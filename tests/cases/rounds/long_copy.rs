@@ -17,7 +17,7 @@ use anyhow::{Context as _, Result, ensure};
 use dm_tests::{
     Pair, ServerKind,
     cluster::{Cluster, Options},
-    process::binary,
+    process::{copy_programs, memory_kib},
     wait,
 };
 use mysql_async::Conn;
@@ -65,7 +65,7 @@ async fn measure_the_memory_of_a_throttled_copy() -> Result<()> {
     let duration = Duration::from_secs(number_from_env("DM_SOAK")?.unwrap_or(7200));
     ensure!(duration.as_secs() >= 120, "DM_SOAK must be at least 120 seconds");
     let folder = tempfile::tempdir()?;
-    let programs = copy_programs(folder.path())?;
+    copy_programs(folder.path())?;
 
     let mut pair = Box::pin(servers(ServerKind::MySql, ServerKind::MariaDb, true, &[])).await?;
     // The tables have half as many rows again as the throttle admits. The spare one has hardly any.
@@ -84,7 +84,7 @@ async fn measure_the_memory_of_a_throttled_copy() -> Result<()> {
     pair.sections = format!("throttle: {{copy-rows-per-second: {ROWS_PER_SECOND}}}");
     fs::write(folder.path().join("task.yaml"), pair.task_yaml())?;
     fs::write(folder.path().join("source.yaml"), pair.source_yaml())?;
-    let cluster = Box::pin(Cluster::start(folder.path(), programs)).await?;
+    let cluster = Box::pin(Cluster::start(folder.path(), options(folder.path())?)).await?;
     cluster.dmctl().ok(&["operate-source", "create", "source.yaml"]).await?;
     cluster.dmctl().ok(&["start-task", "task.yaml"]).await?;
 
@@ -101,18 +101,8 @@ async fn measure_the_memory_of_a_throttled_copy() -> Result<()> {
     outcome.with_context(|| copy.cluster.log_tails())
 }
 
-/// The cluster runs copies of the programs, so that a build during the test does not replace them.
-fn copy_programs(folder: &Path) -> Result<Options> {
-    let chosen = std::env::var_os("DM_PROGRAMS");
-    for program in ["dm-master", "dm-worker", "dmctl"] {
-        let original = match &chosen {
-            Some(programs) => Path::new(programs).join(program),
-            None => binary(program)?,
-        };
-        fs::copy(&original, folder.join(program))
-            .with_context(|| format!("copy {}", original.display()))?;
-    }
-
+/// `folder` has the programs.
+fn options(folder: &Path) -> Result<Options> {
     // A starved worker must keep its subtask, because a restart would hide a leak.
     let worker_args = vec!["--keepalive-ttl=300".to_owned()];
     Ok(Options {
@@ -185,7 +175,8 @@ impl LongCopy {
         loop {
             ticks.tick().await;
             let elapsed = self.started_at.elapsed();
-            let memory = memory_kib(self.cluster.process("worker1")?.pid())?;
+            let pid = self.cluster.process("worker1")?.pid();
+            let memory = memory_kib(pid).context("the worker has exited")?;
             self.memory.push((elapsed, memory));
 
             if elapsed >= next_report.min(self.duration) {
@@ -276,21 +267,4 @@ impl LongCopy {
             .copied()
             .context("the memory was not measured for a quarter of the time")
     }
-}
-
-/// The resident memory of a process, and what is swapped out. The pages of its program do not
-/// count, because the kernel drops them when other processes need memory.
-fn memory_kib(pid: u32) -> Result<u64> {
-    let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let field = |name: &str| -> Option<u64> {
-        status
-            .lines()
-            .find_map(|line| line.strip_prefix(name))?
-            .split_whitespace()
-            .next()?
-            .parse()
-            .ok()
-    };
-
-    Ok(field("RssAnon:").context("the worker has ended")? + field("VmSwap:").unwrap_or(0))
 }

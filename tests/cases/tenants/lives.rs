@@ -4,11 +4,13 @@
 mod application;
 mod archive;
 mod generator;
+mod measurements;
 mod player;
 mod script;
+mod soak;
 mod traffic;
 
-use std::{env, fs, time::Duration};
+use std::{env, fs, path::Path, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use dm_tests::{Server, ServerOptions, Version};
@@ -96,7 +98,7 @@ async fn play_in_turn(
     }
     let shards = Shards { servers: [&first, &second], added: third.as_ref(), prefix: "t_" };
     let limit = Duration::from_secs(number("DM_LIFE_WAIT", 300)?);
-    let site = Site { app, shards, target, limit };
+    let site = Site { app, shards, target, programs: Path::new(""), limit };
 
     let mut failed = Vec::new();
     for script in std::iter::from_fn(|| queue.lock().pop()) {

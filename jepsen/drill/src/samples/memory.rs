@@ -11,7 +11,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use dm_tests::http;
+use dm_tests::{http, process::memory_kib};
 
 use super::Samples;
 use crate::{check::memory::Sample, environment::Environment, nodes::Nodes};
@@ -29,7 +29,7 @@ pub(super) async fn sample(env: &Environment, samples: &Samples, csv: &mut File)
     for name in names {
         let Ok(pid) = env.nodes().process(&name).map(|process| process.pid()) else { continue };
         let sources = sources(env, &name).await.unwrap_or_else(|_| "unknown".to_owned());
-        let Some(size_kib) = size_kib(pid) else { continue };
+        let Some(size_kib) = memory_kib(pid) else { continue };
 
         let at_ms = env.now_ms();
         let count =
@@ -66,13 +66,4 @@ async fn sources(env: &Environment, node: &str) -> Result<String> {
     } else {
         ids.into_iter().collect::<Vec<_>>().join("+")
     })
-}
-
-/// Anonymous memory, resident or swapped. The pages of the program file come and go with the page
-/// cache.
-fn size_kib(pid: u32) -> Option<u64> {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    let field =
-        |name: &str| status.split_once(name)?.1.split_whitespace().next()?.parse::<u64>().ok();
-    Some(field("RssAnon:")? + field("VmSwap:").unwrap_or_default())
 }

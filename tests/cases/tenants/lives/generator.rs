@@ -1,6 +1,8 @@
 //! Derives a life from a seed. Events do not wait for DM, and overlap with rollouts. At each check,
 //! the shards' definitions agree and their keys do not collide.
 
+pub(super) mod long_life;
+
 use rand::{
     RngExt, SeedableRng,
     rngs::StdRng,
@@ -46,6 +48,8 @@ struct Generator<'a> {
     unused_rollouts: Vec<&'a Section>,
     tenants: Vec<Tenant>,
     last_tenant: u32,
+    /// The number of the newest column that a long life has added.
+    last_column: u32,
 }
 
 #[derive(Clone, Copy)]
@@ -67,17 +71,9 @@ pub(super) fn generate(app: &Application, seed: u64, n_events: usize, without: &
         reference_tables: Vec::new(),
         has_narrow_grants,
     };
-    let mut life = Generator {
-        rng: StdRng::seed_from_u64(seed),
-        without,
-        script: Script { setup, steps: Vec::new() },
-        migrations: Vec::new(),
-        unused_rollouts: Vec::new(),
-        tenants: Vec::new(),
-        last_tenant: 0,
-    };
+    let mut life = Generator::new(setup, without);
     life.choose_features(app);
-    life.start();
+    life.start(&[0, 0, 1]);
 
     let events: Vec<_> = EVENTS.iter().filter(|(name, _)| !without.contains(name)).collect();
     for event_idx in 0..n_events {
@@ -103,6 +99,19 @@ pub(super) fn generate(app: &Application, seed: u64, n_events: usize, without: &
 }
 
 impl<'a> Generator<'a> {
+    fn new(setup: Setup, without: &'a [&'a str]) -> Self {
+        Self {
+            rng: StdRng::seed_from_u64(setup.seed),
+            without,
+            script: Script { setup, steps: Vec::new() },
+            migrations: Vec::new(),
+            unused_rollouts: Vec::new(),
+            tenants: Vec::new(),
+            last_tenant: 0,
+            last_column: 0,
+        }
+    }
+
     fn choose_features(&mut self, app: &'a Application) {
         let mut features = app.sections("feature");
         features.retain(|feature| self.chance(&feature.name, 0.6));
@@ -126,8 +135,9 @@ impl<'a> Generator<'a> {
             self.chance("shard_column", 0.5) || self.without.contains(&"global_ids");
     }
 
-    fn start(&mut self) {
-        for server_idx in [0, 0, 1] {
+    /// `homes` has the server of each of the first tenants.
+    fn start(&mut self, homes: &[usize]) {
+        for &server_idx in homes {
             let shard = self.add_tenant(server_idx);
             self.push(Step::Create(shard, self.migrations.join("; ")));
             self.push(Step::Open(shard));
@@ -194,16 +204,20 @@ impl<'a> Generator<'a> {
 
     fn begin_rollout(&mut self) {
         let Some(rollout) = self.unused_rollouts.pop() else { return };
-        self.push(Step::Event(rollout.name.clone()));
-
         let orders = self.name_of_orders(self.migrations.len());
-        self.migrations.push(rollout.sql.replace("orders", orders));
-        let tenant_idx = self.any_tenant();
-        self.upgrade(tenant_idx);
+        self.roll_out(&rollout.name, rollout.sql.replace("orders", orders));
 
         if rollout.name == "rename_column" && self.chance("move_row", 0.5) {
             self.move_row();
         }
+    }
+
+    /// Adds a migration, and upgrades the first tenant.
+    fn roll_out(&mut self, name: &str, sql: String) {
+        self.push(Step::Event(name.to_owned()));
+        self.migrations.push(sql);
+        let tenant_idx = self.any_tenant();
+        self.upgrade(tenant_idx);
     }
 
     fn move_tenant(&mut self) {

@@ -23,6 +23,7 @@ use tokio::{sync::Mutex, time::sleep};
 use super::{
     application::Application,
     archive,
+    measurements::Measurements,
     script::{Script, Setup, Shard, Step},
     traffic::Traffic,
 };
@@ -43,6 +44,8 @@ pub(super) struct Site<'a> {
     pub(super) app: &'a Application,
     pub(super) shards: Shards<'a>,
     pub(super) target: &'a Server,
+    /// The folder with DM's programs; empty for those of this build.
+    pub(super) programs: &'a Path,
     /// How long a check waits for DM.
     pub(super) limit: Duration,
 }
@@ -59,6 +62,8 @@ struct Player<'a> {
     is_copying: bool,
     has_archive: bool,
     history: Vec<String>,
+    started_at: Instant,
+    measurements: Measurements,
 }
 
 /// Returns the history. The logs are in `folder`, and after a failure so is the state.
@@ -78,7 +83,13 @@ pub(super) async fn play(site: &Site<'_>, script: &Script, folder: &Path) -> Res
     let fails_over =
         steps.iter().any(|it| matches!(it, Step::KillWorker(_) | Step::FreezeWorker(_)));
     let n_workers = if fails_over { 2 } else { 1 };
-    let options = Options { n_masters: setup.n_masters, n_workers, ..Options::default() };
+    let options = Options {
+        n_masters: setup.n_masters,
+        n_workers,
+        programs: site.programs.to_owned(),
+        dmctl_programs: site.programs.to_owned(),
+        ..Options::default()
+    };
 
     let mut player = Player {
         site,
@@ -91,6 +102,8 @@ pub(super) async fn play(site: &Site<'_>, script: &Script, folder: &Path) -> Res
         is_copying: true,
         has_archive: false,
         history: Vec::new(),
+        started_at: Instant::now(),
+        measurements: Measurements::default(),
     };
     let outcome = tokio::select! {
         outcome = Box::pin(player.run(steps)) => outcome,
@@ -161,14 +174,21 @@ impl Player<'_> {
             Step::Open(shard) => self.traffic.lock().await.open(*shard).await?,
             Step::Close(shard) => self.traffic.lock().await.close(*shard),
             Step::SleepMs(pause_ms) => sleep(Duration::from_millis(*pause_ms)).await,
+            Step::SleepUntilMs(time_ms) => {
+                let time = Duration::from_millis(*time_ms);
+                sleep(time.saturating_sub(self.started_at.elapsed())).await;
+            }
+            Step::Measure => {
+                let elapsed = self.started_at.elapsed();
+                let target = self.site.target;
+                Box::pin(self.measurements.take(elapsed, &mut self.cluster, target)).await?;
+            }
             Step::KillWorker(server_idx) => self.choose_worker(*server_idx).await?.kill()?,
             Step::FreezeWorker(server_idx) => {
                 self.choose_worker(*server_idx).await?.signal(Signal::SIGSTOP)?;
             }
-            Step::KillLeader => {
-                let leader = self.cluster.wait_leader(LIMIT).await?;
-                self.cluster.process(self.victim.insert(leader))?.kill()?;
-            }
+            Step::KillLeader => self.choose_leader().await?.kill()?,
+            Step::FreezeLeader => self.choose_leader().await?.signal(Signal::SIGSTOP)?,
             Step::Heal => self.heal().await?,
             Step::Archive(shard) => {
                 Box::pin(archive::plant(&self.union, *shard, self.setup.has_shard_column)).await?;
@@ -230,7 +250,8 @@ impl Player<'_> {
 
         let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
         let name = format!("migrate-{}-servers", urls.len() - 1);
-        let dmctl = Process::start(self.cluster.folder(), &name, "dmctl", &args, &[])?;
+        let program = self.site.programs.join("dmctl").display().to_string();
+        let dmctl = Process::start(self.cluster.folder(), &name, &program, &args, &[])?;
         Run(dmctl).prints("It keeps running").await.map(drop)
     }
 
@@ -255,6 +276,11 @@ impl Player<'_> {
         .await?;
 
         self.cluster.process(self.victim.insert(worker))
+    }
+
+    async fn choose_leader(&mut self) -> Result<&mut Process> {
+        let leader = self.cluster.wait_leader(LIMIT).await?;
+        self.cluster.process(self.victim.insert(leader))
     }
 
     async fn heal(&mut self) -> Result<()> {

@@ -52,11 +52,16 @@ pub(super) enum Step {
     Open(Shard),
     Close(Shard),
     SleepMs(u64),
+    /// Sleeps until the life has lasted this long.
+    SleepUntilMs(u64),
+    /// Samples what the processes and DM's tables need.
+    Measure,
     /// Kills the worker of this server's source.
     KillWorker(usize),
     /// Stops that worker with SIGSTOP, so that the source lags.
     FreezeWorker(usize),
     KillLeader,
+    FreezeLeader,
     /// Restarts or continues all processes.
     Heal,
     /// The user adds a table to the target, and a row to a table that this tenant then drops. Each
