@@ -1,8 +1,7 @@
 //! The servers and rules of the task that is cut over, and the operator's options.
 //!
 //! A rollback uses two of them: that of the cutover, and one with the sides swapped, whose target
-//! is the former source. With several former sources, a *part* is a `Migration` that is reduced to
-//! one of them.
+//! is the former source.
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -1,11 +1,10 @@
 //! Establishes that the target has the sources' rows: the checklist's item Data ([`check`]), and
 //! the [`Drain`] in the outage.
 //!
-//! Each source has a *validator* in its worker, which compares rows and stores its results in the
-//! target. In mode `full` it scans all tables (a *pass*), compares every changed row, and reads the
-//! target's binlog for other writers. A cutover makes it *urgent*: it then runs in that mode
-//! without a load limit, and reports promptly. This module reads those results, and the rows of
-//! reference tables. An *idle* subtask is paused or finished; a worker compares it on request.
+//! In mode `full` a source's validator makes a pass over all tables, compares every changed row,
+//! and reads the target's binlog for other writers. A cutover makes it urgent: it then runs in that
+//! mode without a load limit, and reports promptly. This module reads those results, and the rows
+//! of reference tables. An idle subtask is paused or finished; a worker compares it on request.
 //!
 //! A table's result is *current* if its scan has ended, every later change of the source was
 //! compared, and no other writer may have changed the target table since. The *ends* are the

@@ -1,5 +1,5 @@
 //! The rollback by comparison: makes the former source's rows equal to the target's, without a
-//! binlog of the target (ADR 111). The [`Migration`] is always that of the *cutover*, so its source
+//! binlog of the target (ADR 111). The [`Migration`] is always that of the cutover, so its source
 //! is the former source. If that has several sources, each has a [`Repair`] of its own, for its
 //! [part](Destinations::split) of the migration.
 //!
@@ -19,9 +19,7 @@
 //! [`revoke`] first.
 //!
 //! *Relaxing* the schema means the changes that let the target's rows fit, such as dropping
-//! constraints and adding columns. *Completing* it means the rest: new constraints, and drops. A
-//! *late write* is one that somebody else has made to the former source since the commit point; the
-//! repair would undo it.
+//! constraints and adding columns. *Completing* it means the rest: new constraints, and drops.
 
 mod changes;
 mod counters;

@@ -1,5 +1,5 @@
-//! Reverse replication: plans the *reverse task*, which replicates from the target to the former
-//! source, and says what a rollback without it would lose (ADR 47).
+//! Reverse replication: plans the reverse task, and says what a rollback without it would lose (ADR
+//! 47).
 //!
 //! The reverse task starts at the target's binlog position of the commit point, after the last
 //! write of the task. So no change returns to its origin. This module only reads; the master starts

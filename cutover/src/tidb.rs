@@ -9,7 +9,7 @@
 //! `tests/cases/rollback/tidb_servers.rs` freezes and kills servers, including the owner of the
 //! AUTO_INCREMENT counters.
 //!
-//! A *probe* in this file finds out which servers answer.
+//! A probe in this file finds out which servers answer.
 
 use std::{
     collections::BTreeSet,

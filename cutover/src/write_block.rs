@@ -98,12 +98,10 @@
 //!
 //! # Terms of the submodules
 //!
-//! - The *footprint* of a migration in a server is its tables, and the views and stored programs
-//!   through which a client can write to them. This is not the footprint of a dm-proxy session.
-//! - A *login* is an account together with what its privileges allow in the footprint.
-//! - A *duty* is something that DM's own account must be allowed to do, such as killing sessions.
-//!   The privileges for it depend on the server.
-//! - An account or session *passes* the block if it can still write to migrated tables.
+//! - A `Footprint` has the migrated tables, and the views and stored programs through which a
+//!   client can write to them.
+//! - A login is an account together with what its privileges allow in the footprint.
+//! - An account or session passes the block if it can still write to migrated tables.
 //! - The *quiet time* is `--quiet-time`: how long the binlog must be free of writes.
 
 mod absent_servers;

@@ -1,11 +1,8 @@
-//! Applies the rules of `dm-access` to requests.
+//! Applies the access rules of `dm-access` to requests.
 //!
 //! The [`guard`] identifies the caller of every request, and each method of each service then
 //! requires a role. Both use this master's own state, so they work without a leader. The leader
 //! checks a forwarded request again.
-//!
-//! A *rule* gives a role to a token or a certificate. A *session* here is a login to the web
-//! console, not a worker's session.
 
 pub mod guard;
 pub mod login;

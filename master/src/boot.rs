@@ -8,9 +8,7 @@
 //! The caller's runtime serves the ports and the workers' leases. Raft and the handlers of requests
 //! get threads of their own (ADR 91).
 //!
-//! A *lane* is a class of requests with its own Tokio runtime (`context::lanes`); a task runs on
-//! the runtime that is entered when it is spawned. A *lease* is a worker's, which heartbeats must
-//! renew in time.
+//! A lease is a worker's, which heartbeats must renew in time.
 
 pub mod join;
 pub(crate) mod original_data;

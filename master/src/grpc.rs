@@ -5,9 +5,8 @@
 //! response has DM's text with its code.
 //!
 //! The macros at the end are the bodies of the methods that `commands.rs` lists. A request passes
-//! two checks: the caller's role (`admit`, `require`), and admission control, which gives it one of
-//! a limited number of *slots*. A command runs in a *lane*, a runtime for its class of requests.
-//! *Rules* are the access rules in the replicated state.
+//! two checks: the caller's role (`admit`, `require`), and admission control, which gives it an
+//! admission slot. A command runs in the lane of its class.
 
 pub(crate) mod audit;
 pub(crate) mod encoded;

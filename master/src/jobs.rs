@@ -1,6 +1,6 @@
-//! Sends *jobs* to workers: single requests that need a subtask's dump or rows, which a master
-//! never reads (ADR 76). They summarize a dump for the precheck, compare the rows of an idle
-//! subtask, or compare and repair the former source's rows in a rollback.
+//! Sends jobs to workers: single requests that need a subtask's dump or rows, which a master never
+//! reads (ADR 76). They summarize a dump for the precheck, compare the rows of an idle subtask, or
+//! compare and repair the former source's rows in a rollback.
 //!
 //! The source's worker runs the job, or any live worker if the source is not bound. Dropping the
 //! future ends the job.

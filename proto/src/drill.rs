@@ -1,6 +1,6 @@
 //! The report of `transfer-leader`, as dmctl and the console show it.
 //!
-//! The command also serves as a failover *drill*: each `DrillItem` says what has become of one
+//! The command also serves as a failover drill: each `DrillItem` says what has become of one
 //! worker, subtask or shard-DDL lock under the new leader.
 
 use std::collections::BTreeMap;

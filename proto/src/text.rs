@@ -2,7 +2,7 @@
 //!
 //! A file with a bundle of certificates has hundreds of kilobytes, and a merge has a thousand such
 //! files. So each is sent once and then referred to by a number. The range that it shares with an
-//! earlier file, its *base*, is not sent at all.
+//! earlier file, its base, is not sent at all.
 
 use std::{
     cmp::Ordering,

@@ -2,8 +2,8 @@
 //! attaches or replaces another, because every cutover waits for an attached proxy.
 //!
 //! A proxy is *attached* once the leader has registered it and answered with a `Welcome`, which
-//! names the two servers. A *successor* is a new process that takes over the ports of a running
-//! one, its *predecessor*. The *stored side* is a file by which a proxy can serve without a master.
+//! names the two servers. A successor is a new process that takes over the ports of a running one,
+//! its predecessor.
 
 use std::{
     io,

@@ -4,7 +4,7 @@
 //! The gate is dm-proxy's state machine: it turns the leader's directives into actions such as a
 //! hold. The side is stored for a restart without a master, and the leader must not learn of a
 //! complete hold while that file still exists. A `Welcome` is the leader's first message on a
-//! stream, with its cluster's id. The gate is *contradicted* if the masters were restored or
+//! stream, with its cluster's id. The gate is contradicted if the masters were restored or
 //! replaced, and may lack a cutover that it has obeyed.
 
 use std::{sync::Arc, time::Duration};

@@ -3,8 +3,7 @@
 //!
 //! A proxy *attaches* by sending a `Hello` on a gRPC stream. The leader answers with a `Welcome`,
 //! which names the task's servers and the masters, and from then on every cutover waits for this
-//! proxy until it *leaves*. The *stored side* is a file by which a restarted proxy serves without a
-//! master.
+//! proxy until it *leaves*.
 
 use std::{collections::BTreeSet, time::Duration};
 

@@ -1,8 +1,6 @@
 //! The gRPC service on a worker's own port. It returns the worker's configuration, its log and the
 //! rows that the target has rejected (`dmctl show-refused-row`), confirms `synced`, purges relay
 //! logs, and runs jobs. Other commands arrive on the worker's connection to the DM-master leader.
-//!
-//! A *job* is work that a master delegates to a worker, such as checking a dump.
 
 mod job;
 

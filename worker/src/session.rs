@@ -8,8 +8,7 @@
 //! taken offline. Masters of another cluster are ignored, because an address of ours may belong to
 //! them by now.
 //!
-//! A *stream* here is the gRPC stream to a master, and a *round* is one attempt at each known
-//! address. A *probe* is a test login to a source or target that the leader orders.
+//! A stream here is the gRPC stream to a master, and a round is one attempt at each known address.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

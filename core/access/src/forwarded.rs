@@ -1,8 +1,8 @@
 //! The client of a request, as a follower reports it to the leader when it forwards the request.
 //!
 //! The report carries no role, because the leader applies its own rules, and no expiry, because
-//! clocks may differ. It is signed with the key of the rules, or else with the digest of
-//! the admin token. An *open* cluster has neither, and treats every client as an admin.
+//! clocks may differ. It is signed with the key of the rules, or else with the digest of the admin
+//! token. An open cluster has neither, and treats every client as an admin.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,8 +1,8 @@
 //! Keeps a change of the rules from locking out the members of a cluster that uses TLS.
 //!
-//! A *member* is a master or a worker. With TLS, members need a role as soon as the rules have an
-//! admin. So the change that adds the first admin also grants each member's certificate its role,
-//! and later changes must not take the role from a master.
+//! With TLS, members need a role as soon as the rules have an admin. So the change that adds the
+//! first admin also grants each member's certificate its role, and later changes must not take the
+//! role from a master.
 
 use crate::{
     digest::Digest,

@@ -1,8 +1,8 @@
 //! The cookie of a login to the web console: `name.expiry.signature`, where `name` is the token's
-//! name in hexadecimal. *Session* here means such a login, not a worker's connection to the leader.
+//! name in hexadecimal.
 //!
 //! The signing key is the digest of the token that was used to log in. Every master can therefore
-//! verify a cookie without a leader, and revoking the token ends its sessions.
+//! verify a cookie without a leader, and revoking the token ends its console sessions.
 
 use dm_model::UnixMillis;
 

@@ -1,9 +1,8 @@
 //! Reads the copies of a reference table, and compares them (ADR 136). It changes nothing.
 //!
-//! A *copy* here is one shard's instance of the reference table, not a full copy. It is compared
-//! with a *base*: the origin, another copy, or the target table. An id is *reassigned* if the two
-//! tables have different values under it in another unique key, so that it stands for something
-//! else.
+//! A reference copy is compared with a base: the origin, another copy, or the target table. An id
+//! is *reassigned* if the two tables have different values under it in another unique key, so that
+//! it stands for something else.
 //!
 //! The cutover, a change of origin and `dmctl migrate` all use this comparison. Its rules are in
 //! [`dm_validation::copies`].

@@ -1,7 +1,7 @@
 //! Decides whether the foreign key cascades of a target transaction are long, and still running.
 //!
-//! The status and `explain` report such a cascade as the reason for a lag. A *sample* is a look-up
-//! in the target of what the applier's connection is executing.
+//! The status and `explain` report such a cascade as the reason for a lag. A sample is a look-up in
+//! the target of what the applier's connection is executing.
 //!
 //! A small cascade in a slow transaction is not reported, and neither is one in a target that has
 //! stopped answering: both would hide the real cause. Times are those of a monotonic clock.

@@ -2,9 +2,8 @@
 //! the state of its queues a few times per second, and the profiler determines what it has mostly
 //! waited for. The slowest stage is the last one with a queue in front of it.
 //!
-//! Such a report is called a *queue sample* here; it has nothing to do with the UPDATE that
-//! resolves a lost COMMIT. A *sample* is what the target says about the statement that an applier
-//! is executing.
+//! Such a report is a queue sample. A `StatementSample` is what the target says about the statement
+//! that an applier is executing.
 
 use std::{
     cmp::Reverse,

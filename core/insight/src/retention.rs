@@ -1,8 +1,7 @@
 //! Predicts how long a source keeps the oldest binlog file that a subtask needs.
 //!
 //! [`Settings`] is what the server is configured to purge, and [`Tracker`] follows what it really
-//! purges. The *age* of a file is the time since the server rotated to the next one. Timestamps are
-//! seconds of the source's clock.
+//! purges. Timestamps are seconds of the source's clock.
 //!
 //! Servers purge a file by the time of its last write, which no SQL statement shows, so a file is
 //! dated by the creation of the next one. Jobs and cloud providers also purge regardless of the

@@ -1,6 +1,5 @@
 //! The history of each subtask's lag and rates, which the leader records in the replicated state. A
-//! *frame* covers one interval, and has one sample of each subtask in a fixed binary layout. A
-//! *series* is the samples of one subtask. A large frame is stored in several *parts*.
+//! large frame is stored in several parts.
 //!
 //! Frames never expire. When they exceed their budget, neighbours are merged, so that older ones
 //! cover more time.

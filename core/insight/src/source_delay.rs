@@ -1,8 +1,5 @@
 //! How far a source that is itself a replica is behind its primaries.
 //!
-//! A *channel* is one replication channel of the source, and a *reading* is one result of
-//! SHOW REPLICA STATUS.
-//!
 //! DM's own lag ends at the source's binlog, so it is 0 while the source applies nothing. The
 //! result here is only shown. A cutover reads the channels itself, and ignores none.
 

@@ -1,8 +1,8 @@
 //! The history of one task, derived from the leader's periodic observations of its subtasks. Events
 //! of the whole task also go to the webhook.
 //!
-//! A task has one *condition* at a time, such as paused. A *finding*, such as a suspended table,
-//! holds independently of it. A source's *mark* is what was already recorded about that source.
+//! A task has one condition at a time, such as paused. A finding, such as a suspended table, holds
+//! independently of it. A source's mark is what was already recorded about that source.
 //!
 //! A [`Timeline`] is stored as one value: the events, and the state that they have led to. So a new
 //! leader, which observes the same state again, adds nothing. An observation without information

@@ -1,7 +1,6 @@
 //! The shards and departures of a merged table, as one snapshot of the roster shows them.
 //!
-//! The sweep must spare the rows of the *members*, the shards that replication applies. A shard's
-//! *mark* is its value of the columns that name each row's shard.
+//! The sweep must spare the rows of the members.
 
 use dm_fence::{departure::StoredDeparture, roster::Phase};
 use dm_model::TableName;

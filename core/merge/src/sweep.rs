@@ -3,8 +3,6 @@
 //!
 //! No timer decides that rows stay. A reason that can end delays the sweep, and is judged again.
 //! Any other makes the departures `Kept`, until an operator consents to the deletion.
-//!
-//! A *mark* is a shard's value of the columns that name each row's shard.
 
 use std::slice;
 

@@ -1,4 +1,4 @@
-//! Finds the merged tables that are *vacated*: shards have left them, and no source has one now.
+//! Finds the merged tables that are vacated.
 //!
 //! Such a table may be dropped, and a new shard waits for that, because the table may have another
 //! definition. The roster may be outdated, so the shard-DDL lock decides about the DROP.

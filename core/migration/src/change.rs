@@ -1,8 +1,8 @@
 //! Compares a command line with an earlier run of its migration: which sources and tables join or
 //! leave, and what the stored task file becomes.
 //!
-//! The command is `dmctl migrate`, and a *run* is one invocation of it. The difference is computed
-//! anew by each run, so a run may end between any two of its steps.
+//! The difference is computed anew by each run of `dmctl migrate`, so a run may end between any two
+//! of its steps.
 //!
 //! The command line states the whole migration, and each run sends its difference from the stored
 //! task as one update. Separate commands to add and remove a shard would leave the command that

@@ -1,6 +1,6 @@
 //! Chooses the patterns of `dmctl migrate` that distinguish case.
 //!
-//! A pattern ignores case, unless the source has *twins*, such as `t` and `T`, and the pattern
+//! A pattern ignores case, unless the source has twins, such as `t` and `T`, and the pattern
 //! matches only some of them as it is written. So `--exclude T` keeps `t`, and `--exclude ORDERS`
 //! still excludes `orders`. A pattern that an existing task has keeps its meaning, whichever twins
 //! come or go.

@@ -1,7 +1,6 @@
 //! The prechecks of a task that run queries of their own, such as those for binlog filters,
-//! connection limits and the task file's start position (`meta`). They are called *live checks*.
-//! A failed query gives a warning, unless
-//! the check protects rows.
+//! connection limits and the task file's start position (`meta`). They are called live checks. A
+//! failed query gives a warning, unless the check protects rows.
 //!
 //! Of the task mode, `has_dump` means that the task reads existing rows from the source, `has_load`
 //! that it writes existing rows to the target, `reads_dump` that these come from dump files, and

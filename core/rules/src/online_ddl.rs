@@ -1,9 +1,9 @@
 //! Recognizes the helper tables of online schema change tools (gh-ost, pt-online-schema-change,
-//! spirit) by their names. These tools fill an altered *ghost* copy of a table, and then swap it in
+//! spirit) by their names. These tools fill an altered ghost copy of a table, and then swap it in
 //! with RENAME.
 //!
 //! Such tables are neither copied nor replicated nor compared. But a name alone proves no tool: a
-//! new task takes `_orders_old` as a *real table* if there is no `orders`, its *base table*.
+//! new task takes `_orders_old` as a real table if there is no `orders`, its *base table*.
 
 use std::collections::BTreeSet;
 

@@ -2,8 +2,8 @@
 //!
 //! Replication executes foreign-key cascades in the target itself. A cascade finds children by the
 //! value of their foreign key, and in a merged table that value may refer to another shard's
-//! parent. Only extracted columns identify a row's shard. Their values are the shard's *mark*. The
-//! precheck and replication both ask here.
+//! parent. Only extracted columns identify a row's shard. The precheck and replication both ask
+//! here.
 
 use std::collections::{BTreeMap, BTreeSet};
 

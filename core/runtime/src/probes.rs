@@ -4,7 +4,7 @@
 //! `/healthz` never depends on another process: a restart does not bring back a lost majority, and
 //! would interrupt replication. Probes need no credentials, so their responses are fixed strings.
 //!
-//! These are the HTTP probes of Kubernetes. A process is *draining* while it finishes its work in
+//! These are the HTTP probes of Kubernetes. A process is draining while it finishes its work in
 //! progress after a signal to stop.
 
 use axum::{Router, http::StatusCode, routing::get};

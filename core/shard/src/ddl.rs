@@ -2,11 +2,8 @@
 //! (internals/shard-lock.md, "Kinds of DDL"). The lock does this for each distinct DDL at which
 //! shards wait.
 //!
-//! Two definitions *join* if one column can hold the values of both, as BIGINT does for INT and
-//! BIGINT; the wider one *covers* the other. A DDL is a *switch* if the definitions before and
-//! after it have no join, as with RENAME COLUMN, so that all shards must wait at it. Most of the
-//! analysis compares these two definitions. `Text` supplies what only the SQL shows, such as
-//! renames.
+//! Most of the analysis compares these two definitions. `Text` supplies what only the SQL shows,
+//! such as renames.
 
 mod text;
 

@@ -10,7 +10,7 @@
 //! A shard is late if it joins with a definition that a logged DDL has started from. There are two
 //! cases:
 //!
-//! - The DDLs since then leave the values of its rows alone. The shard replicates, and *repeats*
+//! - The DDLs since then leave the values of its rows alone. The shard replicates, and repeats
 //!   these DDLs: it waits for nobody, and the target does not run a switch again.
 //! - One of them renames, converts or refills a column. The target has done that to its rows, and
 //!   cannot do it to the rows that the shard writes now. The shard is copied once its source has

@@ -5,8 +5,8 @@
 //! nothing. The final draft becomes an execution: its statements, and the record to store after
 //! them.
 //!
-//! A *rollout* tracks one column or index (*element*) in which the shards differ. A *contraction*
-//! drops or narrows an element in the target, which must wait until no shard needs it.
+//! A *contraction* drops or narrows an element in the target, which must wait until no shard needs
+//! it.
 
 mod clauses;
 mod computed;

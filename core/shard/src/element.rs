@@ -3,7 +3,7 @@
 //! different times.
 //!
 //! An `ElementKey` names an element, and a `Definition` is what one table has under that name,
-//! which may be nothing. The *join* of two definitions accepts the rows of both.
+//! which may be nothing.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -7,7 +7,7 @@
 //!
 //! For example, the target is restored from a backup to just before a RENAME COLUMN that the lock
 //! considers done. A worker that obeyed the verdict `Skip` would write a column that the table
-//! lacks. A *run* is the time from one takeover of the target by a subtask to the next.
+//! lacks.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,4 @@
-//! Computes the definition that the target needs during a *rollout*: the time in which the shards
-//! differ in one column or index, because only some of them have run a DDL.
+//! Computes the definition that the target needs during a rollout.
 //!
 //! The target must fit both the definition that a shard has announced through its DDL and the one
 //! that it actually has. So a DDL that an event filter has hidden never drops or narrows anything

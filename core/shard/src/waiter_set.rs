@@ -1,5 +1,5 @@
 //! Groups the shards that wait for the shard-DDL lock by the effect of their DDL. Each group is a
-//! *waiter set*.
+//! waiter set.
 //!
 //! Each distinct SQL text and each distinct pair of table definitions is analyzed once, however
 //! many shards have it.

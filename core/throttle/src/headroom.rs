@@ -2,7 +2,7 @@
 //! the copy's back-off.
 //!
 //! The *thresholds* are `max-threads-running` of a source and `max-replica-lag` of the target's
-//! replicas. The copy slows down (backs off) above them; *headroom* means being far below them.
+//! replicas. The copy slows down (backs off) above them; headroom means being far below them.
 
 use std::collections::VecDeque;
 

@@ -1,9 +1,9 @@
 //! Makes the Tokio tasks that share a rate limit wait. Without a limit, each call costs one atomic
 //! load.
 //!
-//! The limit in effect is the stricter of the configured rate and the *back-off*, a low rate that
-//! `monitor` sets for the copy while a server is overloaded. Each reader of the source holds a
-//! `Pacer`, so that the monitor can subtract DM's own statements from the source's load.
+//! The limit in effect is the stricter of the configured rate and the back-off, which `monitor`
+//! sets. Each reader of the source holds a `Pacer`, so that the monitor can subtract DM's own
+//! statements from the source's load.
 
 use std::{
     sync::{

@@ -1,8 +1,5 @@
 //! Samples the source and the target's replicas while rows are being copied, and sets the copy's
 //! back-off.
-//!
-//! The *back-off* is a fixed low rate to which the copy slows down while the source's
-//! `Threads_running` or a replica's lag is above its threshold.
 
 use std::time::Duration;
 

@@ -3,9 +3,6 @@
 //! Neither the order of the rows nor the collation of a key counts. Memory is bounded: a
 //! [`CopyComparison`] keeps one range of the keys' hashes, and large tables are read once for each
 //! range.
-//!
-//! Here a *copy* is one shard's instance of the reference table, not DM's full copy, and a *pass*
-//! is one read of both tables.
 
 use std::collections::BTreeMap;
 

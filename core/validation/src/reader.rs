@@ -10,9 +10,9 @@
 //! `tests/cases/rollback/values.rs` validates and repairs rows with a key of each type on real
 //! servers. `tests/cases/batching/statistics.rs` counts the rows that the queries examine.
 //!
-//! A *lookup* reads the rows of given keys. A `Key` is the key's values in normal form, packed into
-//! one buffer; a `RowKey` has the same values with their column names, and can be stored. An
-//! `order` lists the indexes into `Reader::fields` by which a table is cut into chunks.
+//! A `Key` is the key's values in normal form, packed into one buffer; a `RowKey` has the same
+//! values with their column names, and can be stored. An `order` lists the indexes into
+//! `Reader::fields` by which a table is cut into chunks.
 
 mod index;
 mod range;

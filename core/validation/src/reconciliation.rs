@@ -2,10 +2,8 @@
 //! for a rollback (ADR 111). "Source" and "target" are those of the task that was cut over, so rows
 //! flow from the target to the source.
 //!
-//! This is the rollback method `compare`. To *repair* is to insert, update and delete rows of the
-//! former source. A row is *lost* if that deletes it or overwrites one of its values, and a large
-//! loss needs the operator's consent. A *pass* is one such job that writes; it is not a pass of
-//! validation.
+//! This is the rollback method `compare`. A row is *lost* if that deletes it or overwrites one of
+//! its values, and a large loss needs the operator's consent.
 
 use std::{fmt, ops::AddAssign, time::Duration};
 

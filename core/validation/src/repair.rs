@@ -9,8 +9,8 @@
 //! position*, and a server cannot be asked for a row as of a binlog position.
 //!
 //! So a repair proves that the position does not matter. It finds a range of the binlog, the
-//! *window*, in which the row did not change, and keeps replication inside that range until the
-//! write has committed:
+//! window, in which the row did not change, and keeps replication inside that range until the write
+//! has committed:
 //!
 //! ```text
 //!            OpenWindow        ReadSource                            ReadWindow
@@ -23,8 +23,6 @@
 //! key, and passes that to [`decide`]. A row that has changed in the window is not written, but
 //! tried again later. The tests explore every interleaving of these steps with two source
 //! transactions and replication.
-//!
-//! The *hold* is this pause of replication, not the hold of dm-proxy.
 
 #[cfg(test)]
 mod tests;

@@ -1,8 +1,5 @@
 //! Rows in normal form, packed into one buffer each. The key's values come first, so a key is a
 //! prefix of its row.
-//!
-//! The *normal form* of a value is the same bytes from every server and column type, so validation
-//! compares rows by their bytes.
 
 use std::hash::{DefaultHasher, Hasher};
 

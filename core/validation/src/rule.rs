@@ -1,14 +1,13 @@
 //! Decides whether a row differs, although source and target were read at different times.
 //!
-//! The caller executes [`STEPS`] in order and fills in an [`Observation`] per key. The *window* is
-//! the part of the source's binlog that was written meanwhile. docs/internals/validation.md
-//! explains why each step is needed.
+//! The caller executes [`STEPS`] in order and fills in an [`Observation`] per key.
+//! docs/internals/validation.md explains why each step is needed.
 //!
 //! The target is read after replication has applied everything that the source read saw. So a
 //! correct target row is either that version or a later one from the window. Any other row is a
 //! difference, unless a transaction in progress or a foreign-key cascade may explain it.
-//! `Scope::Table` means that the target table has one source table; otherwise several *shards*
-//! write to it.
+//! `Scope::Table` means that the target table has one source table; otherwise several shards write
+//! to it.
 
 #[cfg(test)]
 mod model;

@@ -1,6 +1,4 @@
 //! One of the tables of a comparison, and how its columns are read without loss.
-//!
-//! A *side* is here any table that validation reads, not the side to which dm-proxy forwards.
 
 use dm_ddl::table::{Column, DataType, Table};
 use dm_model::{

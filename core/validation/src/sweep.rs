@@ -1,11 +1,11 @@
-//! Decides which rows of a merged table belong to no present shard, so that the *sweep* may delete
+//! Decides which rows of a merged table belong to no present shard, so that the sweep may delete
 //! them while the shards are written to and replicated.
 //!
-//! Without a shard column, a row does not say whose it is. It belongs to a *member* if that shard
-//! had its key at the position up to which the shard is applied. No server can be asked for the
-//! past, and nothing pauses the other sources. So, like a [repair](crate::repair), the sweep proves
-//! that the positions do not matter: each lies in a *window* of its binlog in which the number of
-//! rows with the key did not change.
+//! Without a shard column, a row does not say whose it is. It belongs to a member if that shard had
+//! its key at the position up to which the shard is applied. No server can be asked for the past,
+//! and nothing pauses the other sources. So, like a [repair](crate::repair), the sweep proves that
+//! the positions do not matter: each lies in a window of its binlog in which the number of rows
+//! with the key did not change.
 //!
 //! The caller executes [`SURVEY`] for a range of keys, and [`DELETION`] for each batch of those
 //! that have a surplus. The window is read *after* the DELETE and before its COMMIT, so it contains

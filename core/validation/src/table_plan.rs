@@ -3,7 +3,7 @@
 //!
 //! Columns are matched by name, as in replication.
 //!
-//! The validator builds a plan from the current table definitions, and reads each table (*side*)
+//! The validator builds a plan from the current table definitions, and reads each table (side)
 //! through the plan's `Reader`.
 
 #[cfg(test)]

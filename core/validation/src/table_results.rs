@@ -3,9 +3,7 @@
 //! A table keeps its result while a later pass scans it again. It loses it when changes may have
 //! gone uncompared.
 //!
-//! A *scan* compares all rows of a source table with the target. A *cursor* says where a scan
-//! resumes: the index of its traversal of the table, and the last finished key. A `Pending` table
-//! has no result; a `Compared` one may still have single rows that differ.
+//! A `Pending` table has no result; a `Compared` one may still have single rows that differ.
 
 mod cascades;
 

@@ -5,10 +5,8 @@
 //! what was asked for has happened, so a script can continue with `&&`. `result` in the JSON says
 //! the same.
 //!
-//! The leader runs the cutover; dmctl polls its status. The leader's *checklist* has the *findings*
-//! that may block a cutover. *Traffic commands* are the user's shell commands that pause, switch
-//! and resume the application's connections. A cutover's *files* are its SQL scripts and its
-//! validation report, which dmctl writes into `--script-dir`.
+//! The leader runs the cutover; dmctl polls its status. dmctl writes the cutover's files into
+//! `--script-dir`.
 
 mod committed;
 mod follow;

@@ -4,10 +4,9 @@
 //! keeps no progress of its own, so it may be killed at any point. It starts no task before the
 //! preflight checks have passed.
 //!
-//! The *local cluster* is a dm-master and a dm-worker that run as children of dmctl. The *preflight
-//! checks* are dmctl's own read-only checks of the servers; the cluster's precheck follows them.
-//! `Intent` is what the user's flags ask for (not the intent of a DDL), and `Start` is what follows
-//! from it and from the earlier runs.
+//! The *local cluster* is a dm-master and a dm-worker that run as children of dmctl. `Intent` is
+//! what the user's flags ask for (not the intent of a DDL), and `Start` is what follows from it and
+//! from the earlier runs.
 
 mod change;
 mod choices;

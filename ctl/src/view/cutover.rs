@@ -1,9 +1,6 @@
 //! The checklist and the report of `cutover`. The verdict comes last, where it stays on the screen.
 //!
 //! Prose is wrapped to the terminal. Commands never are, so that they can be pasted.
-//!
-//! *Traffic commands* are the operator's shell commands that pause, switch and resume the
-//! application (`--pause-command` and others). One is *outstanding* if it still has to run.
 
 mod brief;
 pub(crate) mod preparation;

@@ -1,8 +1,7 @@
 //! The report of `check-statements`, which tries the application's statements in the target: each
 //! cause with one example and its fix. The verdict comes last.
 //!
-//! A *group* has the statements with a common cause. It is either a finding, or a *gap*: statements
-//! that were not checked.
+//! A group has the statements with a common cause. It is either a finding or a coverage gap.
 
 pub(crate) mod mirror;
 

@@ -1,7 +1,5 @@
 //! The answers of `validation status`, `show-error` and `repair`, and the summary that other
 //! commands show.
-//!
-//! A *repair* here corrects a row of the target that validation has found to differ.
 
 use dm_model::{command, human, task_word};
 use dm_proto::{

@@ -1,4 +1,4 @@
-//! What a record says about *late writes*: those to the former primary after the commit point.
+//! What a record says about late writes.
 
 use crate::{
     Cutover, Step,

@@ -25,16 +25,7 @@
 //! );
 //! ```
 //!
-//! # Terms
-//!
-//! - The *outage* is the time in which the application can write to neither side.
-//! - An *undo* ends a cutover with the source as the primary, and reverts the changes of the steps
-//!   that were entered. A *rehearsal* is a cutover that is undone in place of its commit point.
-//! - The *reverse task* replicates from the target to the former source after the commit point.
-//! - A *rollback* moves the application back after the commit point; see [`rollback`]. A *discard*
-//!   is the rollback that gives up the writes which only the target has.
-//! - The *traffic commands* (pause, switch and resume) are the user's shell commands that move the
-//!   application's connections, for example in a load balancer.
+//! A *rollback* moves the application back after the commit point; see [`rollback`].
 
 mod cause;
 pub mod checklist;

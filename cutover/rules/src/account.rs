@@ -4,8 +4,7 @@
 //! Accounts are equal if they have the same password and TLS requirement, and the same privileges
 //! on the migrated databases, both just after their login and with all their roles.
 //!
-//! The *matching accounts* of a session are the accounts of its user name, and the anonymous ones,
-//! whose host matches the client. The server also takes database and object privileges from them: a
+//! The server also takes database and object privileges from a session's matching accounts: a
 //! session of `app@localhost` may use a grant to `app@%`. The `host` module has the rules, and
 //! `tests/cases/readiness/accounts.rs` tests them with real servers.
 

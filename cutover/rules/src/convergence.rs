@@ -1,9 +1,9 @@
 //! Decides when the target is close enough behind the sources for the outage to begin.
 //!
-//! A *round* (here not a round of the full copy) waits until everything is applied and validated
-//! that the sources had at its start. The next round has to handle what was written meanwhile, so
-//! rounds shrink until only their fixed cost remains. This affects only the length of the pause:
-//! the proof is made in the outage.
+//! A round (here not a round of the full copy) waits until everything is applied and validated that
+//! the sources had at its start. The next round has to handle what was written meanwhile, so rounds
+//! shrink until only their fixed cost remains. This affects only the length of the pause: the proof
+//! is made in the outage.
 //!
 //! The cutover stops waiting when the rounds no longer shrink. It does not wait for a round below
 //! some fixed duration, because under load, or with `--compare-unindexed`, there may never be one.

@@ -1,5 +1,5 @@
 //! Decides to which of several former sources a table or stored object of the target returns in a
-//! rollback. That source is its *destination*.
+//! rollback. That source is its destination.
 //!
 //! All names are those of the target, in lower case if the target ignores case.
 

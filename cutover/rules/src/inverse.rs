@@ -2,7 +2,7 @@
 //!
 //! The reverse task covers a name of the target if and only if the task maps a covered name of the
 //! source to it, and routes it back to that name. This includes tables and databases that do not
-//! exist yet. There are two exceptions: *foreign* objects, which exist in the target without having
+//! exist yet. There are two exceptions: foreign objects, which exist in the target without having
 //! come from the task, stay out; and if a route renames `a` to `b`, then `b` leads back to `a`,
 //! even though the task would also have covered a new `b`.
 //!

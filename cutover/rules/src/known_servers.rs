@@ -8,7 +8,7 @@
 //!
 //! A server is named by its advertised address, so one that is started again replaces itself.
 //!
-//! A rollback must end the application's sessions on all of them. A *probe* here asks every listed
+//! A rollback must end the application's sessions on all of them. A probe here asks every listed
 //! server. A server is *silent* if it is listed and does not answer, and *gone* if it has left the
 //! list without a known shutdown.
 

@@ -1,6 +1,6 @@
 //! The rules of the cutover that are not about comparing rows.
 //!
-//! The *cutover* (`dmctl cutover`) prepares the target so that the application can move to it from
+//! The cutover (`dmctl cutover`) prepares the target so that the application can move to it from
 //! the source. This crate computes the statements and scripts for that, without I/O; `dm-cutover`
 //! executes them.
 

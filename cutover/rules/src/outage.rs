@@ -1,7 +1,7 @@
 //! Which table scans the outage can afford, and how long the others would take.
 //!
-//! A *lookup* reads given rows of a table to compare them. Without a usable index it scans the
-//! table, which lengthens the outage.
+//! Without a usable index, validation's lookup of a changed row scans the table, which lengthens
+//! the outage.
 
 use std::time::Duration;
 

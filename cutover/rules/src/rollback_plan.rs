@@ -1,5 +1,4 @@
-//! The names of the *reverse task*, which replicates from the target back to the former source
-//! after a cutover.
+//! The names of the reverse task.
 
 use dm_model::command;
 pub use dm_model::name::reverse_name;

@@ -5,9 +5,8 @@
 //! the same lookups. Spellings, names of keys, wider types and optional additions are no
 //! difference.
 //!
-//! A *correction* here is the ALTER TABLE clause that removes a difference in the target. It is
-//! taken from the *translation*: the CREATE TABLE that the full copy would run. So there is no
-//! correction for what the target cannot have.
+//! Corrections are taken from the translation. So there is no correction for what the target cannot
+//! have.
 
 pub mod alteration;
 mod columns;

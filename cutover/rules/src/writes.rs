@@ -7,9 +7,8 @@
 //! `dmctl cutover` uses this to verify that the application has stopped writing to the source.
 //!
 //! After the commit point, the same scan finds writes to the former source that DM has not made
-//! itself. DM writes there through the reverse task, or in a *repair*, by which a rollback by
-//! comparison makes the rows equal to the target's. DM's transactions are recognised by their
-//! change of a meta table, the *fence*.
+//! itself. DM writes there through the reverse task, or in the repair of a rollback by comparison.
+//! DM's transactions are recognised by their change of a meta table, the fence.
 
 pub mod summary;
 

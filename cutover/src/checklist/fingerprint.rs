@@ -1,6 +1,6 @@
 //! Notices DDL in the sources between the checklist and the commit point, which would make the
-//! checklist's results obsolete. A *fingerprint* has a hash of each object's rows in several tables
-//! of `information_schema`, the *listings*.
+//! checklist's results obsolete. A fingerprint has a hash of each object's rows in several tables
+//! of `information_schema`, the listings.
 //!
 //! The comparison runs in the outage, and with 1,000 tables MySQL takes tens of milliseconds even
 //! to list their names. So a listing is read again only if a `Com_` status variable shows that the

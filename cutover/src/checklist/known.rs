@@ -1,8 +1,8 @@
 //! Lets the checklist of a rollback judge only what has changed since the cutover.
 //!
 //! While the application still runs on the source, the cutover compares the servers as a rollback
-//! would, and stores the findings. These *known* findings cannot be a reason to refuse a rollback,
-//! or to change the former source, because the application has worked there in spite of them.
+//! would, and stores the findings. These known findings cannot be a reason to refuse a rollback, or
+//! to change the former source, because the application has worked there in spite of them.
 //!
 //! One filter does this for all findings, because with an exception for rollbacks in each check,
 //! every new check would need one. A recorded finding that would block still appears as a warning:

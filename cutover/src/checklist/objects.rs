@@ -6,15 +6,9 @@
 //!
 //! `Objects::read` makes the plan for both, and changes nothing. Its terms:
 //!
-//! - *Passive* objects are views and routines, which run only when they are used. *Active* ones are
-//!   triggers and events, which must not run in the target during replication. The field
-//!   `is_active` is narrower: it is false for a disabled event.
+//! - The field `is_active` is true for triggers and events, except for a disabled event.
 //! - A `Creation` is one object of a source with its name and definition in the target; its
 //!   `refusal` says why DM cannot create it there.
-//! - A *title* is kind and quoted name, such as ``VIEW `shop`.`sales` ``.
-//! - The *baseline* here is DM's record in the target of both sides' definitions, as hashes, from
-//!   when it last compared or changed each object. Objects that DM has created or adopted are
-//!   *managed*.
 //! - A *restoration* is the definition with which a source gets a trigger or event back in a
 //!   rollback.
 

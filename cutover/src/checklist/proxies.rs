@@ -1,12 +1,10 @@
 //! The item Proxies: whether every session of every dm-proxy can continue on the target. A proxy
-//! rewrites no statement, and moves a session as a whole.
+//! rewrites no statement, and moves a client session as a whole.
 //!
 //! A session that would lose TLS can begin after the checklist. So the proxies report such
 //! sessions again once they have paused all sessions, and `require_tls` fails the cutover unless
 //! the finding was accepted for that user name. There is no flag that allows plaintext, because it
 //! would do so for all accounts at once.
-//!
-//! A *session* in this file is a client's connection through a proxy.
 
 mod exposure;
 mod problem;

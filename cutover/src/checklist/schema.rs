@@ -1,9 +1,8 @@
 //! The checklist item Schema: compares each target table's definition with those of its source
 //! tables, and reports the differences.
 //!
-//! A *correction* in this file is the ALTER TABLE that removes a table's differences in the target.
-//! DM only prints it for the operator. A `Shard` is any source table, whether or not it is merged,
-//! and a `ShownTable` is a parsed SHOW CREATE TABLE.
+//! DM only prints the corrections for the operator. A `Shard` is any source table, whether or not
+//! it is merged, and a `ShownTable` is a parsed SHOW CREATE TABLE.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,10 +1,9 @@
 //! Compares the other copies of each reference table with its origin.
 //!
 //! For example, `countries` exists in `shard_1`, `shard_2` and `shard_3`, and is migrated from
-//! `shard_1`. The other two tables are its *copies*. A row that only `shard_2` has would be lost in
-//! the cutover. Validation proves that the target has the origin's rows, so this comparison needs
-//! neither the target nor a wait for replication. Nobody follows the copies' changes, so the outage
-//! reads them again.
+//! `shard_1`. A row that only `shard_2` has would be lost in the cutover. Validation proves that
+//! the target has the origin's rows, so this comparison needs neither the target nor a wait for
+//! replication. Nobody follows the changes of the reference copies, so the outage reads them again.
 //!
 //! Each table is first reduced to a [`Tally`], the number and the checksum of its rows. Only a copy
 //! whose tally differs from the origin's is compared key by key.

@@ -1,6 +1,6 @@
-//! Lets the reverse task's validator *inherit* the results that the task's validator had at the
+//! Lets the reverse task's validator inherit the results that the task's validator had at the
 //! commit point. A validator reads two binlogs: the source's, to compare changed rows again, and
-//! the target's, to *watch* for other writers. For the reverse task, the two swap their roles.
+//! the target's, to watch for other writers. For the reverse task, the two swap their roles.
 //!
 //! An urgent rollback thus need not wait for a new comparison of all rows. A DDL, another writer, a
 //! gap in the binlog or a foreign-key cascade invalidates an inherited result. Reading both binlogs

@@ -1,5 +1,4 @@
-//! The finding of a merged table that is in a shard-DDL lock, typically during a *rollout*: a DDL
-//! has run on some shards, and not yet on the others.
+//! The finding of a merged table that is in a shard-DDL lock, typically during a rollout.
 //!
 //! Other checks would report the same table as detached, as not validated, and as different from
 //! some of its shards. Their fixes, such as altering the target, would make the lock's own DDL

@@ -5,7 +5,7 @@
 //!
 //! The table is therefore compared up to a binlog position that is taken after the command began.
 //! If its lookups do not fit into the budget of `dm_cutover_rules::outage`, its later changes are
-//! *postponed*: the validators count them, but do not compare them. A warning reports their number,
+//! postponed: the validators count them, but do not compare them. A warning reports their number,
 //! and no rollback takes the table for proven. `--compare-unindexed` switches this off.
 //!
 //! All other requirements remain. The table still needs a current scan and no difference, and it is

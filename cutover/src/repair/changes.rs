@@ -1,10 +1,9 @@
 //! Plans the DDL with which a rollback by comparison repeats the target's schema changes in the
 //! former source, and reports what it would destroy or leave out (ADR 147). It only reads.
 //!
-//! The plan is a three-way merge. The cutover's *baseline* has each table's definition at that time
-//! in the source (`original`) and in the target (`migrated`). What differs between `migrated` and
-//! the target's present definition (`current`) is applied to the former source's present one
-//! (`former`).
+//! The plan is a three-way merge. The baseline has a table's definition in the source (`original`)
+//! and in the target (`migrated`). What differs between `migrated` and the target's present
+//! definition (`current`) is applied to the former source's present one (`former`).
 //!
 //! The translator works from the target to the former source. So `servers.source` is the task's
 //! target in this file, and `servers.target` is the former source.

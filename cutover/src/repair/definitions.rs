@@ -1,7 +1,7 @@
 //! Reads which tables the target and the former source have, and their definitions.
 //!
 //! The two sides may differ from the start: a type was translated, or the target has tables of its
-//! own. So the cutover stores the same reading as its *baseline*, and only what has changed in the
+//! own. So the cutover stores the same reading as its baseline, and only what has changed in the
 //! target since then is repeated in the former source by a rollback by comparison.
 
 use std::collections::{BTreeMap, BTreeSet};

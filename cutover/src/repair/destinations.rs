@@ -3,7 +3,7 @@
 //!
 //! An object returns to the sources that have it (`Held`). One that no source has returns to the
 //! source that it can be attributed to (`New`), or to none if there are several candidates
-//! (`Undecided`). The target's *own* objects, which only it had before the cutover, stay there
+//! (`Undecided`). The target's own objects, which only it had before the cutover, stay there
 //! (`Outside`).
 //!
 //! The operator chooses the destination of a new object by creating it, or its database, in a

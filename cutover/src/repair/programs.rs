@@ -3,11 +3,9 @@
 //!
 //! A TiDB target cannot have these programs, so the application may have dropped a table or column
 //! that they use without noticing. The cutover therefore records what each program uses in its
-//! *baseline*, the text with the table definitions of that time. The rollback cannot read that from
+//! baseline, the text with the table definitions of that time. The rollback cannot read that from
 //! the former source, because an earlier attempt may have dropped those tables and columns there,
 //! too.
-//!
-//! A program is identified by its *title*, such as ``TRIGGER `shop`.`audit` ``.
 
 use std::collections::{BTreeMap, BTreeSet};
 

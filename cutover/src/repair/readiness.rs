@@ -1,8 +1,8 @@
-//! Checks whether the task, its tables and the former source allow a *repair*: the rollback by
-//! comparison, which makes the former source's rows equal to the target's. It only reads.
+//! Checks whether the task, its tables and the former source allow a rollback by comparison. It
+//! only reads.
 //!
 //! The repair deletes what the target lacks, so these checks look for data that the target may
-//! never have had. The *baseline* is the text in which the cutover has recorded its tables.
+//! never have had.
 
 use std::collections::{BTreeMap, BTreeSet};
 

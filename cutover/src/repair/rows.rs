@@ -2,11 +2,10 @@
 //! gains and loses, which rows it cannot store, and whether the target is still the server that the
 //! cutover has written its id to.
 //!
-//! A *pass* compares all rows once. The measuring pass only counts; later passes write, and stop
-//! before a large loss that the operator has not consented to. A *large loss* empties a table, or
-//! deletes or overwrites most rows of a table that is not small. It may mean that the target is
-//! damaged. In a table that the cutover has not proven equal, every loss needs consent, because the
-//! target may never have had those rows.
+//! The measuring pass only counts; later passes write, and stop before a large loss that the
+//! operator has not consented to. Such a loss may mean that the target is damaged. In a table that
+//! the cutover has not proven equal, every loss needs consent, because the target may never have
+//! had those rows.
 //!
 //! The operator's consent to a large loss (`--lose`) names a table. Consent to a hash of the whole
 //! plan would never match again while the application writes.

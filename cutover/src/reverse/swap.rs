@@ -4,8 +4,7 @@
 //! block, and with which former source to compare their objects and accounts.
 //!
 //! The `Inverse` of a source's rules is the block-allow list and the routes that lead from the
-//! target's tables back to that source's. A *part* is a `Migration` that is reduced to one of
-//! several former sources.
+//! target's tables back to that source's.
 
 use std::sync::Arc;
 

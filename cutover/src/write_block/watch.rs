@@ -1,7 +1,7 @@
 //! The evidence that a write block holds: before the commit point, and for a while after it.
 //!
 //! In the outage, the master calls [`Watch::mark`] right after it has imposed the block, and
-//! [`Watch::verify`] just before the commit point. The *mark* is the end of the binlog at the first
+//! [`Watch::verify`] just before the commit point. The mark is the end of the binlog at the first
 //! call. After the commit point, any leader can [resume](Watch::resume) the watch from there, and
 //! poll for [late writes](Watch::late_writes).
 

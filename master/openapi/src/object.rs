@@ -1,4 +1,4 @@
-//! The JSON *objects* by which the original DM's `/api/v1` describes sources and tasks. The cluster
+//! The JSON objects by which the original DM's `/api/v1` describes sources and tasks. The cluster
 //! stores YAML configuration files, so objects are converted both ways.
 //!
 //! Conversions keep passwords and private keys. [`mask`] hides them before an object leaves the

@@ -1,6 +1,5 @@
 //! Encodes commands and states for the disk and for other masters. The types of `dm-state` are
-//! written as MessagePack, with the names of their fields and enum variants. A command's *kind* is
-//! its variant of `Command`.
+//! written as MessagePack, with the names of their fields and enum variants.
 //!
 //! Nothing is skipped. If this program does not know a command, a field or a value, it gets an
 //! error ([`Corrupt::UnknownCommand`], [`Corrupt::Unknown`]) and the master stops: if it continued,

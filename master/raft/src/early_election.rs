@@ -1,11 +1,11 @@
 //! Starts an election as soon as the leader's lease has expired, if the leader's address refuses
 //! connections (ADR 58).
 //!
-//! For the time of the *lease* after each message of its leader, a follower grants no other
-//! candidate a vote. After that, it normally waits for a random election timeout, in case the
-//! leader is only slow. A refused connection removes that wait and nothing else. The follower
-//! starts an ordinary pre-vote, which fails while a majority still honours the lease. So wrong
-//! evidence, such as a firewall's REJECT rule, cannot depose a leader that a majority hears.
+//! For the time of the lease after each message of its leader, a follower grants no other candidate
+//! a vote. After that, it normally waits for a random election timeout, in case the leader is only
+//! slow. A refused connection removes that wait and nothing else. The follower starts an ordinary
+//! pre-vote, which fails while a majority still honours the lease. So wrong evidence, such as a
+//! firewall's REJECT rule, cannot depose a leader that a majority hears.
 //!
 //! The module is generic over Raft's runtime, so that the simulation runs it.
 

@@ -11,18 +11,13 @@
 //! Start with `node.rs`. A command passes through `node/propose.rs`, `log_store.rs`, `network.rs`
 //! and `state_machine.rs`. The modules use these terms besides those of the Raft paper:
 //!
-//! - A *store* is one master's Raft data on disk, in `<data-dir>/raft`. It has a random UUID, so a
-//!   master that has lost its disk comes back with a different store.
+//! - A store is in `<data-dir>/raft`. It has a random UUID, so a master that has lost its disk
+//!   comes back with a different store.
 //! - A *vote* is openraft's pair of a term and a node id, Raft's `currentTerm` and `votedFor`. It
-//!   is *committed* once a majority has granted it, and then it names the leader.
-//! - The leader's *lease* is the time after each of its messages in which a follower grants no
-//!   other candidate a vote. It is unrelated to the lease of a worker's session.
+//!   is committed once a majority has granted it, and then it names the leader.
 //! - A *pre-vote* asks the other masters whether they would grant a vote, without raising the term.
 //! - To *purge* is to delete log entries that a snapshot covers.
-//! - Raft's *membership* lists the voters and learners. The *address book* is a second list of the
-//!   masters, in the replicated state, with the store and the client address of each.
-//! - The *cluster version* is a number in the replicated state that says which commands every voter
-//!   understands.
+//! - Raft's *membership* lists the voters and learners.
 
 pub mod backup;
 pub mod codec;

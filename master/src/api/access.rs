@@ -1,7 +1,5 @@
-//! Handles `dmctl access`, which changes and lists the *rules* that give a role to a token or a
-//! certificate, and `dmctl audit`, which searches the record of commands.
-//!
-//! A cluster is *open* if every client that can connect is an admin.
+//! Handles `dmctl access`, which changes and lists the access rules, and `dmctl audit`, which
+//! searches the record of commands.
 
 pub(crate) mod cutovers;
 

@@ -2,8 +2,7 @@
 //! failing DDL. Such a command stays in the replicated state until the subtask's owner has used it.
 //! For a shard that waits in a shard-DDL lock, `skip` and `replace` become an unlock.
 //!
-//! As in the original DM, the stored command is called an *operator* in this file. A command
-//! without `--binlog-pos` is for the statement whose error has paused the subtask.
+//! A command without `--binlog-pos` is for the statement whose error has paused the subtask.
 
 use std::{sync::Arc, time::Duration};
 

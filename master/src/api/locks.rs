@@ -1,7 +1,7 @@
 //! `shard-ddl-lock`: lists the shard-DDL locks in the replicated state. The progress of a source
 //! that a lock waits for comes from its worker's newest heartbeat.
 //!
-//! A shard has *arrived* when replication has reached its DDL, and is *missing* until then. The
+//! A shard has *arrived* when replication has reached its DDL, and is missing until then. The
 //! response has the format of the original DM ("DM" below).
 
 pub(crate) mod grid;

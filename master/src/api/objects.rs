@@ -1,6 +1,5 @@
-//! The leader's side of `/api/v1`, the original DM's HTTP API. An *object* is that API's JSON form
-//! of a source, a task, a task template or the cluster. Sources and tasks are stored as YAML files
-//! and converted for each request. `response` masks all secrets, so none leaves the leader.
+//! The leader's side of `/api/v1`, the original DM's HTTP API. Sources and tasks are stored as YAML
+//! files and converted for each request. `response` masks all secrets, so none leaves the leader.
 
 pub(crate) mod sources;
 pub(crate) mod tasks;

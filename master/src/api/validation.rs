@@ -2,8 +2,6 @@
 //! worker (ADR 45).
 //!
 //! Differences contain row values, which the leader must neither log nor store.
-//!
-//! A *validator* is the part of a subtask that compares its source with the target.
 
 pub(crate) mod consent;
 pub(crate) mod control;

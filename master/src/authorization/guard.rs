@@ -5,8 +5,7 @@
 //! roles.
 //!
 //! Host names are checked against *DNS rebinding*, in which a foreign web page points its own host
-//! name at this master to reach it through the visitor's browser. A *rule* gives a role to a token
-//! or a certificate, and a *session* here is a login to the console.
+//! name at this master to reach it through the visitor's browser.
 
 use std::{borrow::Cow, net::SocketAddr, time::Duration};
 

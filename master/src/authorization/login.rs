@@ -1,6 +1,6 @@
 //! Logging in to the console and out of it. Neither needs a leader.
 //!
-//! A login exchanges an access token for a *session*, which is a signed cookie.
+//! A login exchanges an access token for a session, which is a signed cookie.
 
 use axum::http::{HeaderMap, HeaderValue, header::COOKIE};
 use dm_access::session;

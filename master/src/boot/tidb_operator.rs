@@ -1,9 +1,8 @@
 //! What a master does differently in a pod of TiDB Operator 1.x, which expects the original DM's
 //! behaviour.
 //!
-//! The *operator* in this file is that Kubernetes controller, not a person. Its start script takes
-//! etcd's directory `member/wal` as the *mark* that the pod is already a member. An *evicted*
-//! master is barred from leading.
+//! The operator in this file is that Kubernetes controller, not a person. Its start script takes
+//! etcd's directory `member/wal` as the mark that the pod is already a member.
 
 use std::{fs, path::Path, time::Duration};
 

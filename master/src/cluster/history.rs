@@ -1,8 +1,7 @@
 //! Where timelines and lag samples are stored in the replicated key-value space (ADR 50).
 //!
-//! A *timeline* has the events of one task, in one key. A *frame* has the lag samples of all
-//! subtasks for one interval; it is split into *parts*, with the keys `dm/samples/END_MS/PART`.
-//! `END_MS` is padded with zeros, so that the keys sort by time.
+//! A frame is split into parts, with the keys `dm/samples/END_MS/PART`. `END_MS` is padded with
+//! zeros, so that the keys sort by time.
 
 use dm_insight::{samples::Frame, timeline::Timeline};
 use dm_state::{

@@ -1,7 +1,6 @@
-//! This master's table of links, combined with what Raft knows about the members.
+//! This master's table of member links, combined with what Raft knows about the members.
 //! [`dm_state::links`] has the rules.
 //!
-//! A *link* says whether one member, a master or a worker, can open a new connection to one master.
 //! Each member reports the errors of its attempts (*pings*). The `Topology` derives from that how
 //! many masters may fail, and which master should succeed the leader.
 

@@ -1,6 +1,5 @@
-//! The buttons of the web console. An *action* is one command with its arguments, such as pausing a
-//! task. A GET shows its confirmation page, with the result of a dry run (the *preview*) if the
-//! command has one, and a POST executes it.
+//! The buttons of the web console. A GET shows its confirmation page, with the result of a dry run
+//! (the *preview*) if the command has one, and a POST executes it.
 
 use axum::{
     body::Bytes,

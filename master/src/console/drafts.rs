@@ -1,6 +1,6 @@
-//! The *drafts* of this master: what users have entered so far in the web console's wizard for a
-//! new migration. They contain passwords, so they exist only in memory, only for the caller who
-//! began them, and only for a limited time.
+//! The drafts of this master: what users have entered so far in the web console's wizard for a new
+//! migration. They contain passwords, so they exist only in memory, only for the caller who began
+//! them, and only for a limited time.
 
 use std::time::{Duration, Instant};
 

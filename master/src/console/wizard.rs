@@ -1,8 +1,8 @@
 //! Serves the wizard for a new migration. Every step needs the role that may create sources,
 //! because the master connects to whatever address is entered.
 //!
-//! The *draft* is what the user has entered so far; this master keeps it in memory. A *job* is the
-//! work with servers that a step starts: logging in, the precheck, or starting the task.
+//! A job is the work with servers that a step starts: logging in, the precheck, or starting the
+//! task.
 
 mod jobs;
 

@@ -1,12 +1,12 @@
 //! Limits how many requests a master works on at a time (ADR 91).
 //!
-//! A request needs a *slot*. Without a free one it waits in a bounded queue, in the order of
-//! arrival, and is otherwise refused before it has any effect. This also bounds the proposals and
+//! A request needs a slot. Without a free one it waits in a bounded queue, in the order of arrival,
+//! and is otherwise refused before it has any effect. This also bounds the proposals and
 //! linearizable reads that clients can put ahead of the leader's own.
 //!
-//! A few ordinary commands always run. Further ones begin one by one, and only while their *lane*,
-//! the Tokio runtime for commands, is mostly idle. Otherwise commands that compute would share the
-//! threads with 31 others, and none would be answered until nearly all were done.
+//! A few ordinary commands always run. Further ones begin one by one, and only while the lane for
+//! commands is mostly idle. Otherwise commands that compute would share the threads with 31 others,
+//! and none would be answered until nearly all were done.
 //!
 //! A request takes its slot on the master that answers it, never on the one that forwards it, so
 //! two masters cannot wait for each other's slots. Slots are taken after a request was decoded: an

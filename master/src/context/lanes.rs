@@ -1,9 +1,8 @@
 //! The threads on which requests are handled (ADR 91).
 //!
-//! A *lane* is a class of requests with a runtime of its own. The runtime that starts the master
-//! keeps the ports, the workers' sessions, the leader's background tasks and the health probes, and
-//! hands every other request to a lane before it is authenticated or decoded. Raft has yet another
-//! runtime.
+//! The runtime that starts the master keeps the ports, the workers' sessions, the leader's
+//! background tasks and the health probes, and hands every other request to a lane before it is
+//! authenticated or decoded. Raft has yet another runtime.
 
 use std::{io, num::NonZero, thread};
 

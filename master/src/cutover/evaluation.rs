@@ -7,9 +7,9 @@
 //! follows it, and reading in batches makes a fresh read cheap.
 //!
 //! `Migration` is the subject of the cutover, and `migration.say` reports what it waits for. A
-//! rollback is evaluated as a cutover of the *opposite* task, so its targets are the former
-//! sources; a `Part` covers one of them. The *fingerprint* is a hash of the sources' definitions,
-//! by which a later step notices DDL.
+//! rollback is evaluated as a cutover of the opposite task, so its targets are the former sources;
+//! a `Part` covers one of them. The fingerprint is a hash of the sources' definitions, by which a
+//! later step notices DDL.
 
 pub(super) mod comparison;
 pub(super) mod mirror;

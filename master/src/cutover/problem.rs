@@ -1,7 +1,6 @@
 //! The failures of the leader's own part of a cutover.
 //!
-//! The *driver* is the leader's loop that runs a cutover's steps. Failures in the databases have
-//! their own types in `dm-cutover`.
+//! Failures in the databases have their own types in `dm-cutover`.
 
 use dm_model::error::{Class, Code, Coded, Level, Scope};
 

@@ -1,9 +1,8 @@
 //! The leader's side of dm-proxy in a cutover (ADR 81). The proxies get their directives from the
 //! replicated state; the steps here ask them for surveys and wait for their reports.
 //!
-//! A *session* here is a client's connection through a proxy, and an *instance* is one proxy
-//! process. A `route` is the masters' record of a task's proxies and their side. `Run` is the
-//! running cutover, and `migration.say` reports what it waits for.
+//! An instance is one proxy process. A `route` is the masters' record of a task's proxies and their
+//! side. `Run` is the running cutover, and `migration.say` reports what it waits for.
 
 pub(super) mod logins;
 pub(super) mod membership;

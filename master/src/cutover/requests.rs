@@ -1,10 +1,8 @@
 //! The requests of `dmctl cutover` and of the console. They only read, or propose an event; the
-//! *driver*, the leader's loop that runs a cutover's steps, does the work.
+//! cutover driver does the work.
 //!
 //! `outdated::check` refuses a request if the servers record a cutover or rollback that the masters
-//! lack, as after a restore. A client *attends* a cutover by polling `follow`; the cutover is
-//! undone if that client disappears before the commit point. A *traffic command* is the user's
-//! shell command that pauses, switches or resumes the application.
+//! lack, as after a restore.
 
 mod name_primary;
 mod prepare;

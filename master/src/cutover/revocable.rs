@@ -1,8 +1,7 @@
 //! What the leader finds out about a *revocable* cutover, which is one that a rollback could take
 //! back: whether its target answers, and whether its reverse task can still start.
 //!
-//! A cutover or rollback is *in force* from its commit point until the application is moved in the
-//! other direction. Only [`tidb_servers`] changes anything in a server.
+//! Only [`tidb_servers`] changes anything in a server.
 
 pub(super) mod tidb_servers;
 

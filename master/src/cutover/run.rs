@@ -2,8 +2,7 @@
 //!
 //! It identifies the cutover and the leadership under which it runs, and has the configuration of
 //! its servers. Its methods read and change the cutover's record, and do what an operator would do
-//! with `start-task`, `stop-task` and `operate-source`. A *file* of a record is a named text in
-//! `Cutover::files`.
+//! with `start-task`, `stop-task` and `operate-source`.
 
 use std::{sync::Arc, time::Duration};
 

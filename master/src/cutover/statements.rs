@@ -1,7 +1,7 @@
 //! The requests of `dmctl check-statements` and of the console's Statements tab.
 //!
-//! A *check* tries the application's recorded statements in the target, in the background. It takes
-//! them from a statement *log* that dmctl has uploaded, or else from the task's proxies or the
+//! A check tries the application's recorded statements in the target, in the background. It takes
+//! them from a statement log that dmctl has uploaded, or else from the task's proxies or the
 //! source's `performance_schema`. The leader keeps each task's last check in memory.
 
 pub(crate) mod mirror;

@@ -4,8 +4,7 @@
 //! A rollback by `reverse` or `compare` is a cutover with the sides swapped, and has a record of
 //! its own; its "source" is the original target. A discard has no record: it undoes the cutover,
 //! with the cause `Abandoned` if the task replicates again, and otherwise `FellBack`. A committed
-//! record is *superseded* once it is no longer in force. *Traffic commands* are the operator's own
-//! commands that a cutover runs to pause or redirect the application.
+//! record is *superseded* once it is no longer in force.
 
 mod rollback;
 

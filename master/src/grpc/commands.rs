@@ -2,7 +2,7 @@
 //! or any master answers, and which function handles it. A new command needs its messages in
 //! `dm.proto`, a handler, a row here, and its `DmResponse`.
 //!
-//! A row's *kind* is the macro of `grpc.rs` that serves it:
+//! A row's kind is the macro of `grpc.rs` that serves it:
 //!
 //! - `write`: runs only on the leader, and is audited. This includes reads that export secrets.
 //! - `query`: runs only on the leader, and is not audited.

@@ -1,9 +1,8 @@
-//! Receives the members' reports on their links, and tests and reports the links of this master
-//! (see `dm_state::links`). Every master does both, and neither needs a leader.
+//! Receives the members' reports on their links, and tests and reports the member links of this
+//! master (see `dm_state::links`). Every master does both, and neither needs a leader.
 //!
-//! A *link* is whether a member (a master or worker) can open a new, authenticated connection to a
-//! master. Each master keeps a table of all links, to determine how many masters may fail and which
-//! one should lead. Workers call `report_links`; masters call `exchange_links`, whose answer is the
+//! Each master keeps a table of all links, to determine how many masters may fail and which one
+//! should lead. Workers call `report_links`; masters call `exchange_links`, whose answer is the
 //! receiver's whole table. A request without a report only tests the link.
 
 use dm_access::{Denial, Identity, Role};

@@ -1,10 +1,8 @@
-//! Names a master that could run a command which has failed for lack of a route, and answers the
-//! leader's question whether this master is one (see `dm_state::master_routes`).
+//! Names a master that could run a command which has failed for lack of a network route, and
+//! answers the leader's question whether this master is one (see `dm_state::master_routes`).
 //!
-//! A *route* here is the network path from a master to a database server, not a table route. The
-//! leader is *cut off* from a server if it cannot reach it while another master can log in. The
-//! same service also lets the masters exchange which passwords were refused, so that their logins
-//! do not lock an account.
+//! The same service also lets the masters exchange which passwords were refused, so that their
+//! logins do not lock an account.
 
 use std::{any::Any, num::NonZeroU64};
 

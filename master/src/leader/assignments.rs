@@ -2,8 +2,7 @@
 //! every subtask that is not in it.
 //!
 //! `worker_stream` builds this list whenever the worker's session is woken. It also has the
-//! configurations of each task's other sources (*peers*), which the worker reads to validate merged
-//! tables.
+//! configurations of each subtask's peers, which the worker reads to validate merged tables.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

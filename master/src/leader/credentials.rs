@@ -1,9 +1,8 @@
 //! The leader's duty to exchange refused passwords with the other masters, and to ask for their
 //! certificates. So the next leader knows the refusals before its first login.
 //!
-//! A *refusal* records that a database server has rejected an account's password. Members then stop
-//! their automatic logins with it, because repeated failures could lock the account. The
-//! certificates are collected for warnings, such as about their expiry.
+//! Members stop their automatic logins with a refused password, because repeated failures could
+//! lock the account. The certificates are collected for warnings, such as about their expiry.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 

@@ -5,10 +5,8 @@
 //! The order of `operate-leader evict` is in the replicated state, so it survives every restart,
 //! and any master can receive it. Nothing here waits for this master's disk.
 //!
-//! A master is *evicted* if an operator has forbidden it to lead, and *unhealthy* if, for example,
-//! its disk is slow, hangs or is nearly full. A master *gains* or *loses* a worker if that worker
-//! can connect to it but not to this master, or the other way round. Sets of `u64` hold Raft node
-//! ids.
+//! A master is *unhealthy* if, for example, its disk is slow, hangs or is nearly full. Sets of
+//! `u64` hold Raft node ids.
 
 use std::{collections::BTreeSet, time::Duration};
 

@@ -1,6 +1,6 @@
 //! Answers a worker that polls the shard-DDL lock (internals/shard-lock.md, "The messages").
 //!
-//! The worker describes its shards in a *report* with a version number. It normally sends only the
+//! The worker describes its shards in a report with a version number. It normally sends only the
 //! version, and uploads the report if it gets no answer. A new report is committed to the Raft log
 //! first, and the lock decides when that entry is applied.
 //!

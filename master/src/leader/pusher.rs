@@ -1,8 +1,6 @@
 //! Wakes the streams of workers whose assignments may have changed. Each stream then reads the
 //! state itself. So no change is missed while another one is being sent, and many changes become
 //! one message.
-//!
-//! A *stream* is a worker's gRPC connection to the leader, identified by its session.
 
 use std::{collections::BTreeSet, sync::Arc};
 

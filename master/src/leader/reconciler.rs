@@ -3,7 +3,7 @@
 //! the commands that the scheduler returns (`control-plane.md B1`).
 //!
 //! The scheduler expires the sessions of lost workers, assigns their sources to others, and evens
-//! out the load if `Balance` allows it. Balancing skips *unsettled* sources, such as those that are
+//! out the load if `Balance` allows it. Balancing skips unsettled sources, such as those that are
 //! still copying or have an error.
 
 use std::{pin::pin, sync::Arc, time::Duration};

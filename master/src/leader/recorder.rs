@@ -3,9 +3,8 @@
 //!
 //! If a write fails, the next round derives the same events again.
 //!
-//! A *timeline* is a task's history of events, and a *frame* has one sample of lag and rates for
-//! each subtask over an interval. Both are values in the key-value space (`meta`). An event is
-//! *unsent* until the webhook has had it. A *round* here is one observation of all subtasks.
+//! It writes timelines and frames. Both are values in the key-value space (`meta`). An event is
+//! *unsent* until the webhook has had it. A round here is one observation of all subtasks.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,8 +1,7 @@
 //! Creates the cluster's identity once, updates the gauges about workers, and removes ephemeral
 //! workers that are gone. Masters write their own addresses themselves, see `dm-raft`.
 //!
-//! An *ephemeral* worker has registered with the request to be removed from the list once it is
-//! offline. `Departures` tracks for how long each of them has been without a session.
+//! `Departures` tracks for how long each ephemeral worker has been without a session.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,12 +1,11 @@
 //! What a heartbeat means for the cluster: progress to write down, operators and start times that
 //! are used up, subtasks that have ended and can be released.
 //!
-//! To *release* a subtask is to record that the owner has stopped writing. A report is *unsettled*
-//! if the target has not answered a statement that may still take effect.
+//! To release a subtask is to record that the owner has stopped writing.
 //!
-//! An *operator* here is a stored `binlog skip`, `replace` or `inject`, or a command for one table.
-//! A *start time* is the `--start-time` of `start-task`. Each is used once, and is removed when the
-//! owner reports that. A source is *draining* while it moves to another worker.
+//! A stored `binlog` or table command, and the `--start-time` of `start-task`, are each used once,
+//! and are removed when the owner reports that. A source is draining while it moves to another
+//! worker.
 
 use std::collections::{BTreeMap, BTreeSet};
 

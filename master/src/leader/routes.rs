@@ -4,10 +4,8 @@
 //! The masters try one after another, beginning with the leader, so that a wrong password is sent
 //! only once. Nothing here moves the leadership.
 //!
-//! A *route* here is the network path from a master to a database server. A master is *cut off*
-//! from a server if it cannot reach it while another master can log in. A *round* is one login
-//! attempt by each master. *Background* logins are those that DM repeats on its own initiative; the
-//! connector withholds them after a refused password.
+//! A round is one login attempt by each master. *Background* logins are those that DM repeats on
+//! its own initiative; the connector withholds them after a refused password.
 
 pub(super) mod periodic_check;
 

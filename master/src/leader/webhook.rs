@@ -4,9 +4,7 @@
 //! If the leadership ends between a request and its mark, the next leader repeats the request with
 //! the same ID. The settings are secrets: no log line or error may contain them.
 //!
-//! A *timeline* is a task's history of events, stored under a key of the replicated key-value
-//! space. The recorder (`recorder.rs`) adds the events, and publishes the keys that have unsent
-//! ones.
+//! The recorder (`recorder.rs`) adds the events, and publishes the keys that have unsent ones.
 
 mod endpoint;
 

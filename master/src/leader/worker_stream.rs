@@ -5,10 +5,10 @@
 //! this leader or at the next. When a stream ends without a goodbye, the leader tries to connect to
 //! the worker's address, to see whether the process is alive.
 //!
-//! The *key* is the one that decrypts passwords in configuration files.
+//! The key is the one that decrypts passwords in configuration files.
 //!
-//! A *refusal* in `send_refusals` is a password that a database server has rejected. Members share
-//! these through the leader, so that their automatic logins do not lock the account.
+//! Members share refused passwords through the leader (`send_refusals`), so that their automatic
+//! logins do not lock the account.
 
 mod delivery;
 mod in_flight;

@@ -1,9 +1,7 @@
 //! What the members have told this leader about their certificates and about refused passwords.
 //!
-//! A *refusal* records that a database server has rejected an account's password. A member then
-//! *withholds* its background logins, those that DM repeats on its own initiative: they fail
-//! without being sent, so that they cannot lock the account. The reports become warnings in
-//! `list-member` and in a source's status.
+//! After a refused password, a member withholds its background logins, those that DM repeats on its
+//! own initiative. The reports become warnings in `list-member` and in a source's status.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,9 +1,5 @@
 //! Which workers can log in to which database servers. [`Reach`] has the rules; this module gives
 //! it the servers of the stored tasks, and carries its probes in heartbeats and their answers.
-//!
-//! A *probe* is a test login that the leader requests from a worker. The *standbys* of a source are
-//! other workers that probe its servers, so that the source can move to one of them if its own
-//! worker cannot reach them.
 
 mod catalog;
 

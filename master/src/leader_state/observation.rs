@@ -1,7 +1,6 @@
 //! Combines the replicated state and a worker's latest report into an observation for the timeline.
 //!
-//! The leader takes an *observation* of each subtask every second. A task's timeline, its history
-//! of events, is derived from the changes between them.
+//! The leader observes each subtask every second, and derives the task's timeline from the changes.
 
 use dm_insight::{
     explain::without_locations,

@@ -3,7 +3,7 @@
 //!
 //! Loads are balanced only after a quiet time. Each worker that joins, leaves or restarts begins
 //! that time again, so a rolling restart does not move sources around. A new leader begins with the
-//! wait. The moves of one *round* of balancing do not wait for each other, as long as all sources
+//! wait. The moves of one round of balancing do not wait for each other, as long as all sources
 //! that the round has moved replicate again.
 
 use std::collections::{BTreeMap, BTreeSet};

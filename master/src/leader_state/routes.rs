@@ -1,8 +1,6 @@
 //! What the leader has found out about the masters' routes to the databases.
 //!
-//! A *route* here is the network path from a master to a database server. The leader periodically
-//! lets every master log in to every server. A route is *missing*, and the master *cut off*, if its
-//! login does not reach a server to which another master, the witness, has logged in.
+//! The leader periodically lets every master log in to every server.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,8 +4,8 @@
 //! No session is ended here: the scheduler gets the facts, and a committed command ends the
 //! session. All of this is in memory; a new leader starts its timers again.
 //!
-//! A session outlives the gRPC *stream* that carries its heartbeats. `Silence::Quiet` means that no
-//! connection failure is known. After `Silence::Broken` the leader *redials* the worker's port; a
+//! A session outlives the gRPC stream that carries its heartbeats. `Silence::Quiet` means that no
+//! connection failure is known. After `Silence::Broken` the leader redials the worker's port; a
 //! refused connection proves that the process is dead. `Heard::NotSince` means no heartbeat since
 //! the timers were started.
 

@@ -3,9 +3,8 @@
 //! It combines evidence that is already in memory, so it never waits for a disk or a database.
 //! Its cost depends on the number of members and sources, and not on that of tasks.
 //!
-//! The evidence is each master's disk health; the *links*, which say whether a member can connect
-//! to a master; and *probes*, the members' test logins to the databases. A *standby* of a source is
-//! another worker that could take it over.
+//! The evidence is each master's disk health, the member links, and the members' probes of the
+//! databases.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
 //! Decides the state of a task on one source, and whether its validation verdict is current
 //! (ADR 73). Pure.
 //!
-//! The state has a *phase*, which says what the subtask is doing; a *condition*, which is the phase
-//! or a more urgent problem; and an *actor*, who must act, or empty if nobody has to. The *verdict*
+//! The state has a *phase*, which says what the subtask is doing; a condition, which is the phase
+//! or a more urgent problem; and an *actor*, who must act, or empty if nobody has to. The verdict
 //! is validation's result; `valid` becomes `stale` when it may not cover the source's latest
 //! changes.
 

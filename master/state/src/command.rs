@@ -1,12 +1,12 @@
 //! The commands that change the cluster's state. Each is one atomic step.
 //!
 //! A command contains decisions (which worker gets which source), and never a computation that two
-//! versions of this program could do differently. A *kind* is a variant of [`Command`]. Kinds are
-//! only ever added. A process that reads an unknown kind must stop and never skip it.
+//! versions of this program could do differently. Kinds are only ever added. A process that reads
+//! an unknown kind must stop and never skip it.
 //!
 //! Commands are the entries of the masters' Raft log. During a rolling upgrade, the masters run
-//! different releases. The *cluster version* in the replicated state says which kinds and fields
-//! all voters understand, and a command that needs a higher version is rejected.
+//! different releases. A command that needs more than the cluster version in the replicated state
+//! is rejected.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! The verdict of a failover drill: compares the old leader's *inventory* of workers, subtasks and
+//! The verdict of a failover drill: compares the old leader's inventory of workers, subtasks and
 //! shard-DDL locks with the new leader's.
 //!
 //! The drill fails if the transfer has broken something, or if a subtask that should run has no
@@ -12,9 +12,6 @@
 //!
 //! The master decides and not dmctl, because `query-status` shows no epochs, and the console and
 //! the HTTP API need the verdict too.
-//!
-//! A *drill* is a deliberate transfer of the leadership, by which an operator tests that a failover
-//! of the leader disturbs no migration.
 
 use std::collections::{BTreeMap, BTreeSet};
 

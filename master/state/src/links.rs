@@ -6,9 +6,7 @@
 //! The table determines how many masters may fail, and which master should succeed the leader. A
 //! leader also transfers its leadership to a master that more workers can reach, if no worker loses
 //! its connection by that. Counting the masters that answer the leader would not suffice, because
-//! the next election needs the links between the followers.
-//!
-//! A *link* here is that ability of one member, a master or a worker, to connect to one master.
+//! the next election needs the member links between the followers.
 
 #[cfg(test)]
 mod tests;

@@ -1,5 +1,5 @@
-//! Decides from logins which masters lack a route to a database, and which master is better off
-//! than the leader. None of this is replicated.
+//! Decides from logins which masters lack a network route to a database, and which master is better
+//! off than the leader. None of this is replicated.
 //!
 //! A master lacks a route if it fails in two rounds of logins in which another master succeeds, and
 //! that master keeps one connection open throughout the second round. A failed command then names
@@ -14,9 +14,6 @@
 //!
 //! The leader does not run the command on another master or tunnel through one. The fault would
 //! stay hidden, and the fencing of a cutover would depend on two processes.
-//!
-//! A *route* here is the network path from a master to a database server, not a table route. A
-//! master that lacks one is *cut off* from that server.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

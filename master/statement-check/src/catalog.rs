@@ -2,8 +2,8 @@
 //! workload with them.
 //!
 //! The statement check and the mirror use this *catalog* to resolve the names in the application's
-//! statements, before they try a statement in a server. A *relation* is a table or view. A *pair*
-//! is the definitions of a source table and of its target table.
+//! statements, before they try a statement in a server. A *relation* is a table or view. A pair is
+//! the definitions of a source table and of its target table.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

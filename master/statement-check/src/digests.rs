@@ -1,9 +1,7 @@
 //! Reads a workload from `performance_schema`. MySQL 8 keeps one sample of each digest; MariaDB and
 //! MySQL 5.7 keep none. See the MySQL manual, "Performance Schema Statement Digests and Sampling".
 //!
-//! A *workload* is the application's statements, grouped by digest; a *sample* is one statement
-//! with its values. The statement check reads this when it has neither a log nor statements from a
-//! proxy. A *gap* is a part of the workload that the report lists as not checked.
+//! The statement check reads this when it has neither a log nor statements from a proxy.
 
 use dm_cutover::{Result, Source};
 use dm_model::{

@@ -2,8 +2,8 @@
 //! counts, and no statement.
 //!
 //! Before a cutover, this runs a short check of the application's statements against the target. A
-//! *cause* is one reason why statements fail or behave differently there. A *gap* is a part that
-//! could not be checked, and a *kind* is a digest. A `Job` is an earlier `dmctl check-statements`.
+//! *cause* is one reason why statements fail or behave differently there. A `Job` is an earlier
+//! `dmctl check-statements`.
 
 use std::time::{Duration, Instant};
 

@@ -1,7 +1,7 @@
 //! A check that runs in the background, so that no request has to last as long as it does.
 //!
 //! The check is `dmctl check-statements`, which tries the application's statements in the target. A
-//! *log* is a workload that dmctl has read from a server's log file and uploaded. `Proxied` is the
+//! log is a workload that dmctl has read from a server's log file and uploaded. `Proxied` is the
 //! workload that the task's proxies have recorded.
 
 use std::{

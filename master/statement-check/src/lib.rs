@@ -7,9 +7,8 @@
 //! Statements. Logs and reports have values of the application, so they exist only in the leader's
 //! memory. A new leader has none.
 //!
-//! The statements, a *workload*, come from an uploaded log, or else from the task's proxies, or
-//! else from each source's `performance_schema`. A *kind* is a digest. A *gap* is a part of the
-//! workload that was not checked, with its reason and its number of calls, or 0 if that is unknown.
+//! The workload comes from an uploaded log, or else from the task's proxies, or else from each
+//! source's `performance_schema`.
 
 mod catalog;
 mod digests;

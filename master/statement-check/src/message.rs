@@ -1,8 +1,7 @@
 //! A [`Job`] as dmctl and the console get it.
 //!
-//! The job is a check of the application's statements against the target. A *kind* is a digest, and
-//! a *gap* is a part that was not checked. A digest is *compared* if its query ran on both servers
-//! and their results were compared.
+//! The job is a check of the application's statements against the target. A digest is *compared* if
+//! its query ran on both servers and their results were compared.
 
 use dm_cutover::Address;
 use dm_model::human::plural;

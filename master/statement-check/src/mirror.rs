@@ -5,8 +5,7 @@
 //! Statements, the target's messages and plans contain values of the application, so they stay out
 //! of the checklist and of a viewer's report.
 //!
-//! In a *mirror*, the task's proxies try the application's live statements in the target for some
-//! time, and measure errors and latencies. A *viewer* is a caller with the role of that name.
+//! A *viewer* is a caller with the role of that name.
 
 mod item;
 mod measurements;

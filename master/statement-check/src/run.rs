@@ -1,10 +1,10 @@
 //! Checks a workload against one source and the target: tries each sample once, and repeats those
 //! whose answers differ after replication has caught up.
 //!
-//! This is the core of `dmctl check-statements`. A `Trial` is the check of one sample; it is
-//! *closed* once it has an outcome. A *suspect* is a read whose answers have differed so far,
-//! perhaps only because replication lags. A *round* is one repetition of all suspects on both
-//! servers, and has nothing to do with the full copy.
+//! This is the core of `dmctl check-statements`. A `Trial` is the check of one sample; it is closed
+//! once it has an outcome. A suspect is a read whose answers have differed so far, perhaps only
+//! because replication lags. A round is one repetition of all suspects on both servers, and has
+//! nothing to do with the full copy.
 
 use std::{sync::Arc, time::Duration};
 

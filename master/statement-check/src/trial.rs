@@ -6,8 +6,8 @@
 //! during PREPARE. See `prepare_runs_constant_function` and `prepare_evaluates_constant_expression`
 //! in `tests/cases/servers/behaviour.txt`.
 //!
-//! A `Trial` is *open* until it has an outcome, and then *closed*. The *observation* beside an
-//! outcome is its evidence for the report, such as the server's error message.
+//! A `Trial` is open until it has an outcome, and then closed. The observation beside an outcome is
+//! its evidence for the report, such as the server's error message.
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,6 @@
 //! Sends a [`Workload`] as its changes since the previous one of the same stream.
 //!
-//! An *entry* is one subtask, ending subtask, peer or relay log. An entry that has changed is sent
+//! An entry is one subtask, ending subtask, peer or relay log. An entry that has changed is sent
 //! under a new number, and the old number is dropped. The changes may take many messages. The
 //! worker acts only after the last one, because it ends every subtask that the workload lacks.
 

@@ -2,7 +2,7 @@
 //! newer directive lets it forward again.
 //!
 //! A directive's `Order` is what the leader demands, an `Action` is what this proxy must do for
-//! that, and its `Phase` is the result. A hold is *complete* when every session has stopped
+//! that, and its `Phase` is the result. A hold is complete when every session has stopped
 //! (`Phase::Held`); the leader may then rely on it (ADR 81).
 
 use serde::{Deserialize, Serialize};

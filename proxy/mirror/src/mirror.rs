@@ -1,9 +1,8 @@
 //! Obeys the leader's orders. A proxy has at most one mirror, and keeps its result until the next
 //! one starts.
 //!
-//! An *order* is the leader's `MirrorOrder`, which is separate from a cutover's directive. The
-//! leader repeats it to keep the mirror running and to fetch the results so far, and sets `finish`
-//! in the last one.
+//! The leader repeats its `MirrorOrder` to keep the mirror running and to fetch the results so far,
+//! and sets `finish` in the last one.
 
 use std::io;
 

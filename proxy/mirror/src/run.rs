@@ -5,11 +5,9 @@
 //! statement that is running then is not abandoned, because only its connection's task would kill
 //! it.
 //!
-//! An *order* is the leader's `MirrorOrder`, which it repeats to keep the mirror running.
 //! Statements arrive from the sessions through the `Intake`, the analysis thread turns them into
-//! jobs, *executors* try those in the target, and the `Tally` collects the results. A *gap* is a
-//! reason why statements were not tried. `Control` repeats a refused trial in the source, to rule
-//! out that the mirror itself has caused the error.
+//! jobs, *executors* try those in the target, and the `Tally` collects the results. `Control`
+//! repeats a refused trial in the source, to rule out that the mirror itself has caused the error.
 
 use std::{
     io,

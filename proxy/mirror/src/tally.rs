@@ -1,7 +1,7 @@
 //! The measurements of one mirror, in bounded memory. It does no I/O.
 //!
 //! A statement counts for its digest if it was tried in the target, as *unrelated* if it does not
-//! concern the task, and otherwise for a *gap*: the reason why it was not tried.
+//! concern the task, and otherwise for a coverage gap.
 
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc, time::Duration};
 

@@ -5,7 +5,7 @@
 //! more, and its text is not copied.
 //!
 //! It copies each statement that has succeeded into the queue of the running mirror (`Intake`). A
-//! statement needs one of the queue's *slots* until it has been tried, and is dropped if none is
+//! statement needs one of the queue's slots until it has been tried, and is dropped if none is
 //! free. The session's `Journal` keeps its SET statements, so that the mirror can repeat them.
 
 use std::{

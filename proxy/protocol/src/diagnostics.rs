@@ -5,7 +5,7 @@
 //!
 //! For example, the client runs an UPDATE of 3 rows, the proxy reads the session's state for a
 //! cutover, and the client then sends `SELECT ROW_COUNT()`. The server gets that query with 3 in
-//! place of the call (ADR 83). A *condition* is a row of `SHOW WARNINGS`.
+//! place of the call (ADR 83). A condition is a row of `SHOW WARNINGS`.
 
 use dm_model::quoting;
 

@@ -3,8 +3,7 @@
 //!
 //! When a cutover moves the session, dm-proxy prepares them again on the other server, and supplies
 //! the parameter types that the client sent only to the first one. This file also turns an
-//! execution into SQL text with literals. The *head* of a command is its first `HEAD_BYTES`, which
-//! the proxy buffers and may rewrite.
+//! execution into SQL text with literals.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,11 +1,9 @@
 //! The command phase of one client connection. One command is in flight at a time; pipelined ones
 //! wait in the caller's buffer, as they would wait in the server's.
 //!
-//! A *session* here is a client's connection through dm-proxy. The tracker follows its state, so
-//! that a cutover can move it: `capture` reads that state from the server, a `Standby` restores it
-//! on the other server, and `switch` continues there. A *prelude* is the proxy's own queries that
-//! must run before a client's command. The *head* of a command is buffered, and may be rewritten;
-//! its *tail* is streamed.
+//! The tracker follows a client session's state, so that a cutover can move it: `capture` reads
+//! that state from the server, a `Standby` restores it on the other server, and `switch` continues
+//! there.
 
 mod capture;
 mod command;

@@ -1,8 +1,7 @@
 //! Orders for all sessions, one for each action of the gate. No timer ever releases a hold: only
 //! the next order does.
 //!
-//! A *round* is the time during which one order applies, and a session's *stage* is how far it has
-//! obeyed that order. Neither is meant as in a migration. To *evict* a session is to close it.
+//! Neither is meant as in a migration.
 
 use std::{
     cmp::Reverse,

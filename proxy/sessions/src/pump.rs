@@ -4,8 +4,7 @@
 //! through a buffer of the thread. A session keeps only what a peer has not taken, and reads no
 //! more for that peer until it has.
 //!
-//! `Session` decides when the pump runs. A *prelude* consists of queries that the proxy must run
-//! before a client's command, such as the start of a transaction that has moved.
+//! `Session` decides when the pump runs.
 
 use std::{
     cell::RefCell,

@@ -2,8 +2,7 @@
 //! login.
 //!
 //! Through it, a session receives the proxy's orders (forward, rehearse, hold, drain) and publishes
-//! its *stage*, which is how far it has obeyed them. A *round* is the time during which one order
-//! applies; it is unrelated to a round of the full copy. To *evict* a session is to close it.
+//! how far it has obeyed them.
 //!
 //! The entry also has the connection ids by which the client knows its session. The server's id
 //! changes when the session moves, so the id in a `KILL` must be translated.

@@ -1,9 +1,7 @@
 //! The current order, and how far each session has obeyed it. One lock covers both, so no login can
 //! slip past a hold. Forwarding a command never takes that lock.
 //!
-//! An *order* is what all client sessions of dm-proxy must do. A *round* is the time during which
-//! one order applies; it is unrelated to a round of the full copy. Each session has an `Entry`,
-//! whose `Stage` says whether it could move to the other server.
+//! Each session has an `Entry`, whose `Stage` says whether it could move to the other server.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,11 +1,10 @@
 //! How one session obeys each order. It changes sides only with a capture after which it has
 //! forwarded nothing, and which the other server has restored completely. Otherwise it ends.
 //!
-//! A session is one client connection of dm-proxy. Its `Pump` forwards bytes to the active server.
-//! A *trial* here logs the standby connection in, and restores a capture on it; its result is the
-//! *verdict*. A *rehearsal* is a capture and a trial while the client continues to work. A *round*
-//! is the time during which one order applies; it is unrelated to a round of the full copy. The
-//! session publishes a `Stage` for each round, which says whether it could move.
+//! A client session's `Pump` forwards bytes to the active server. A trial here logs the standby
+//! connection in, and restores a capture on it; its result is the verdict. A rehearsal is a capture
+//! and a trial while the client continues to work. The session publishes a `Stage` for each round,
+//! which says whether it could move.
 
 use std::{
     future::poll_fn,

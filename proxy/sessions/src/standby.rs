@@ -1,8 +1,8 @@
 //! A session's connection to the server that it does not use. Work on it runs in a task of its own,
 //! so that a slow or dead server never delays the client, and a login is never cut short.
 //!
-//! Such a task is a *job*. Most jobs are *trials*: they log in if necessary, and restore the
-//! session's captured state, the `Snapshot`. Their result is the *verdict*.
+//! Such a task is a job. Most jobs are trials: they log in if necessary, and restore the session's
+//! captured state, the `Snapshot`. Their result is the verdict.
 
 use std::{
     sync::Arc,

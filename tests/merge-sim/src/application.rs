@@ -1,7 +1,7 @@
 //! The application and its administrator. They know nothing of DM's state, and never wait for it.
 //!
 //! An *event*, such as a restore, is a series of changes. They are executed one by one, so DM also
-//! meets the states in between. A tenant's *level* is the number of migrations that it has run.
+//! meets the states in between. A tenant's level is the number of migrations that it has run.
 
 use std::collections::VecDeque;
 

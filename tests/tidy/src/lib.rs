@@ -12,6 +12,7 @@ mod outline;
 pub mod selection;
 pub mod sizes;
 pub mod stored_names;
+pub mod terms;
 pub mod tree;
 pub mod type_sizes;
 pub mod unused;

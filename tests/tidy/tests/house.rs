@@ -10,7 +10,7 @@ use cargo_metadata::{Dependency, DependencyKind};
 use dm_model::Argument;
 use dm_tidy::{
     citations, code_map, commands, dependencies, folders, idioms, import_cycles, selection, sizes,
-    stored_names, tree, type_sizes, unused,
+    stored_names, terms, tree, type_sizes, unused,
 };
 
 fn root() -> PathBuf {
@@ -183,6 +183,13 @@ fn the_code_map_lists_the_crates() {
         .map(|folder| folder.strip_prefix(&metadata.workspace_root).unwrap().as_str())
         .collect();
     let found = code_map::violations(&map, &folders);
+    assert!(found.is_empty(), "\n{}", found.join("\n"));
+}
+
+#[test]
+fn a_term_is_defined_once() {
+    let glossary = std::fs::read_to_string(root().join("docs/reference/glossary.md")).unwrap();
+    let found = terms::violations(&glossary, &tree::sources(&root()).unwrap());
     assert!(found.is_empty(), "\n{}", found.join("\n"));
 }
 

@@ -1,18 +1,18 @@
 //! Copies the chunks of a round. The round spawns [`pair`] once for each of its appliers.
 //!
-//! A *pair* copies one chunk at a time, with two halves that run concurrently. Its *reader* turns
-//! the rows of a SELECT into batches of INSERT statements, and its *writer* commits each batch
-//! through the pair's applier. A channel of [`QUEUE`] batches connects them. All pairs of a round
-//! read the same view, whose connections they borrow from [`Readers`]. The [`WriteLimit`] decides
-//! how many pairs work.
+//! A pair copies one chunk at a time, with two halves that run concurrently. Its reader turns the
+//! rows of a SELECT into batches of INSERT statements, and its writer commits each batch through
+//! the pair's applier. A channel of [`QUEUE`] batches connects them. All pairs of a round read the
+//! same view, whose connections they borrow from [`Readers`]. The [`WriteLimit`] decides how many
+//! pairs work.
 //!
 //! The chunk checkpoint is written in the transaction of its rows, so the target always records
 //! exactly what it holds. A chunk is read only once in a round; if it ends early, it is partially
 //! copied. The constants of this file limit memory and the size of transactions.
 //!
 //! A round *expires* when its view has been open for too long. The readers then stop at the next
-//! key from which a later round can resume. A table that *needs one view* has no such key, so it is
-//! finished first. A *drain* is the request to stop after the transactions in progress.
+//! key from which a later round can resume. A table that needs one view has no such key, so it is
+//! finished first. A drain is the request to stop after the transactions in progress.
 
 mod ddl_guard;
 mod duplicates;

@@ -5,8 +5,7 @@
 //! snapshot positions, so an interrupted dump starts over. `dm_dump::directory` keeps the attempts
 //! apart.
 //!
-//! An *attempt* first *stages* its files under temporary names, and publishes them when it commits.
-//! The *direct copy* is the full copy that writes to a target.
+//! An attempt first stages its files under temporary names, and publishes them when it commits.
 
 mod chunks;
 mod tables;

@@ -1,13 +1,12 @@
 //! Copies the source's tables into the target, in rounds (exactly-once.md rules 11 to 14, ADR 84).
 //!
-//! A *round* copies chunks from one read view for a limited time. The progress of a chunk commits
-//! with its rows in `dm_snapshot_chunk`, so any worker can continue. [`Copier::begin`] runs the
-//! first round. Before each later [`Round`], replication applies the binlog up to exactly its view.
-//! `table copy` and added tables use the same rounds.
+//! The progress of a chunk commits with its rows in `dm_snapshot_chunk`, so any worker can
+//! continue. [`Copier::begin`] runs the first round. Before each later [`Round`], replication
+//! applies the binlog up to exactly that round's view. `table copy` and added tables use the same
+//! rounds.
 //!
-//! A task that reads no binlog keeps its first view for as long as it can. A table *needs one view*
-//! if its copy cannot be resumed in a later round, for example because it has no key. A round that
-//! has begun such a table lasts until the table is finished.
+//! A task that reads no binlog keeps its first view for as long as it can. A round that has begun a
+//! table that needs one view lasts until the table is finished.
 //!
 //! The entry points return a `BoxFuture`, so that their code is compiled once, here, and not in
 //! each crate that awaits them.

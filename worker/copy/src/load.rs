@@ -4,8 +4,7 @@
 //! `lower_key`. A round needs only this plan and the unfinished segments' files, and never queries
 //! the source. Everything from routing to the commit is the direct copy's code.
 //!
-//! `run` is the state of the whole full copy, and `to` is a connection to the target. The *direct
-//! copy* is the full copy that reads the source.
+//! `run` is the state of the whole full copy, and `to` is a connection to the target.
 
 pub(super) mod plan;
 

@@ -2,9 +2,9 @@
 //! when its copy begins again, and replication executes cascades only into tables whose rows it can
 //! identify.
 //!
-//! In a merged table, extracted columns identify a shard's rows. Their values are the shard's
-//! *mark*, and give a condition such as `TRUE AND c_table = '01'`. A shard without a unique mark
-//! has no condition.
+//! In a merged table, extracted columns identify a shard's rows. Their values are the shard's mark,
+//! and give a condition such as `TRUE AND c_table = '01'`. A shard without a unique mark has no
+//! condition.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Reads a chunk within the copy's rate limit: in *pages*, which are short while there is a limit.
+//! Reads a chunk within the copy's rate limit: in pages, which are short while there is a limit.
 //!
 //! A SELECT holds a metadata lock. If it waited for the limit, a DDL in the source would wait too,
 //! and the application behind it. So the caller releases the lock after each page, and waits come

@@ -5,8 +5,7 @@
 //! round.
 //!
 //! Replication calls [`Round::copy`] for each round after the first; `first_round` calls
-//! [`Round::copy_all`]. The chunks are copied by concurrent *pairs*, each a reader and an applier
-//! (see [`crate::copy`]).
+//! [`Round::copy_all`]. The chunks are copied by concurrent pairs (see [`crate::copy`]).
 
 mod chunk_jobs;
 mod incidents;

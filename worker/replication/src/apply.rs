@@ -1,7 +1,7 @@
 //! Schedules transactions for the target. The engine's committer uses these parts, in this order:
 //!
 //! 1. The [`graph`] makes a transaction wait for the earlier ones that change the same rows. A
-//!    transaction that waits for none is *ready*.
+//!    transaction that waits for none is ready.
 //! 2. Ready transactions form a [`batch`], which goes to one of the [`appliers`].
 //! 3. When an applier acknowledges the commit, the graph releases the waiting transactions, and the
 //!    [`watermark`] advances.

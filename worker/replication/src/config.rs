@@ -1,9 +1,5 @@
 //! What an engine is created from: the subtask's rules, already compiled and validated (`Config`),
 //! and the state that the worker read from the target when it took the subtask over (`Start`).
-//!
-//! An *engine* turns the binlog events of one stream ([`StreamRole`]) into batches and DDL for the
-//! target; its *driver* does the I/O. A *committed-above set* lists the transactions after the low
-//! watermark that appliers have committed out of order.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,15 +1,12 @@
 //! Decides which stream of a subtask applies which table (internals/shard-merge.md, "Streams").
 //!
 //! A table that must wait is suspended: it leaves the main stream, and later returns through a
-//! catch-up stream. A *row* here is a table's entry in `dm_table_stream`.
+//! catch-up stream.
 //!
 //! The coordinator keeps a copy of the target's meta tables and does no I/O. Its methods return
 //! rows, which the caller writes in one fenced transaction and passes to
 //! [`Coordinator::committed`]. While streams run, only a suspended table's row may be written here:
 //! any other row belongs to the table's stream.
-//!
-//! A table's *partners* are the tables that must resume in the same stream as it, or that it waits
-//! for. A *run* is the time since this worker started the subtask.
 
 mod catch_up;
 mod check;

@@ -1,7 +1,7 @@
 //! The replication engine: the state machine of one stream. It takes the source's binlog events,
 //! and returns batches, DDLs and progress for the target.
 //!
-//! There is no I/O here. A *driver* owns all connections, retries and clocks. It passes each
+//! There is no I/O here. A driver owns all connections, retries and clocks. It passes each
 //! [`Input`] to [`Engine::handle`], and then executes the [`Command`]s from [`Engine::poll`]. The
 //! simplest exchange is:
 //!
@@ -11,11 +11,11 @@
 //! driver -> engine   Ack { applier, batch }    41 is committed in the target
 //! ```
 //!
-//! The engine has two halves. The *reader* turns events into numbered transactions, and the
-//! *committer* schedules them for the appliers. This module passes inputs on to them, and decides
-//! when a *run*, the life of one engine, ends. Nothing is kept between runs: a new run starts from
-//! the progress rows. A run ends with a [`RunError`] once everything before the error is committed,
-//! or at once when an applier cannot continue.
+//! The engine has two halves. The reader turns events into numbered transactions, and the committer
+//! schedules them for the appliers. This module passes inputs on to them, and decides when the
+//! engine's run ends. Nothing is kept between runs: a new run starts from the progress rows. A run
+//! ends with a [`RunError`] once everything before the error is committed, or at once when an
+//! applier cannot continue.
 
 #![allow(clippy::result_large_err, reason = "an error comes once in a run")]
 

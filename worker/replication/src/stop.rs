@@ -3,7 +3,6 @@
 //! Defines the engine's errors and the format of their messages. Every data error contains its
 //! location in the source.
 //!
-//! A *run* is one execution of the replication engine, from the takeover until it stops.
 //! `query-status` shows the error with the workaround of its `Code`. In the `Replay` errors, *DM*
 //! is the original implementation from which the task was moved: changes after its last checkpoint
 //! may already be in the target. `OtherOrder` means that transactions, which are checkpointed by

@@ -6,9 +6,7 @@
 //! its transaction ends.
 //!
 //! The reader calls `enter` for every event, `announce` at a GTID event, `open` at BEGIN and
-//! `finish` at the commit. An *artificial* event is one that the source creates for the connection,
-//! and that is not in the binlog file, such as the first rotate event. It does not move the
-//! position to resume at.
+//! `finish` at the commit. It does not move the position to resume at.
 
 use dm_binlog::Header;
 use dm_model::{BinlogPosition, Location, UnixMillis, gtid::Gtid};

@@ -1,5 +1,5 @@
 //! Tracks which tables must be compared with their source, because a DDL has generated values for
-//! their rows. Such a comparison is a *check* (internals/table-copy.md, "New numbers").
+//! their rows. Such a comparison is a check (internals/table-copy.md, "New numbers").
 //!
 //! After `ALTER TABLE t ADD id INT AUTO_INCREMENT UNIQUE`, the target may have numbered the
 //! existing rows differently. The pending check follows these rows through RENAME TABLE and

@@ -1,8 +1,8 @@
 //! Chooses the method by which one table is copied while its task runs (internals/table-copy.md).
 //!
 //! A copy into a merged table must never change another shard's rows; if that cannot be guaranteed,
-//! it is refused. A shard is *marked* if extracted columns identify its rows. A *repair* is a copy
-//! that DM starts itself after a check found differing AUTO_INCREMENT values.
+//! it is refused. A shard is *marked* if extracted columns identify its rows. DM itself starts a
+//! copy to repair a table in which a check has found differing AUTO_INCREMENT values.
 //!
 //! The methods differ in how they treat the table's old rows. Those of a table with its own target,
 //! or of a marked shard, can be deleted with one condition. Those of an unmarked shard can only be

@@ -1,7 +1,6 @@
 //! Tells the leader about refused passwords and this worker's certificates, whenever they change.
 //!
-//! Masters and workers share the refusals, so that their periodic logins do not lock the account. A
-//! login is *withheld* if it fails without being sent, because of such a refusal.
+//! Masters and workers share the refusals, so that their periodic logins do not lock the account.
 
 use std::time::Duration;
 

@@ -2,8 +2,8 @@
 //! `dm_state::links`). That needs no session, so the followers hear of a worker that is cut off
 //! from the leader.
 //!
-//! A *link* here is the network path to a master. Each period has two steps: an empty request to
-//! every master as a test, and then a report of the errors.
+//! Each period has two steps: an empty request to every master as a test, and then a report of the
+//! errors.
 
 use dm_model::WorkerName;
 use dm_proto::pb::{LinkReport, LinksRequest, links_client::LinksClient};

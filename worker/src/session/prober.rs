@@ -1,9 +1,8 @@
 //! Executes the logins with which the leader checks this worker (see `dm_state::scheduler::reach`).
 //! The leader limits their number, and repeats a probe whose result is lost.
 //!
-//! A *probe* here is one test login to a source or target, which shows whether this worker can
-//! reach that server. `background` withholds logins with a password that was refused, so that the
-//! account is not locked.
+//! `background` withholds logins with a password that was refused, so that the account is not
+//! locked.
 
 use std::{collections::BTreeMap, num::NonZeroU64};
 

@@ -2,8 +2,7 @@
 //! heartbeats, the supervisor or other subtasks.
 //!
 //! Units that panic or do not react to `kill` are abandoned. The subtask is then reported as
-//! *unsettled* (a statement may still take effect in the target), so the leader or the next
-//! takeover fences whatever they have sent.
+//! unsettled, so the leader or the next takeover fences whatever they have sent.
 //!
 //! `spawn_blocking` would protect only the calls that are known to be slow.
 

@@ -2,8 +2,7 @@
 //! when another of the configured addresses must be used (ADR 86). That closes all its connections,
 //! also those to a server that hangs or that still answers after its demotion.
 //!
-//! A *run* lasts from a start or resume of the subtask to its next pause or stop. `listed` is the
-//! configuration with all addresses, and `pinned` the one with the chosen servers.
+//! `listed` is the configuration with all addresses, and `pinned` the one with the chosen servers.
 
 use std::time::Duration;
 

@@ -4,7 +4,7 @@
 //! the task exists. A source that does not answer is asked again; replication reports that failure
 //! itself.
 //!
-//! Such a *gap* arises on a replica without `log_replica_updates`, or from a filter such as
+//! Such a gap arises on a replica without `log_replica_updates`, or from a filter such as
 //! `binlog-ignore-db`. The same question also notices that a load balancer has begun to send new
 //! connections to another Galera node, while the binlog stream is still open on the former one.
 

@@ -1,8 +1,8 @@
 //! Polls the end of the source's binlog while replication is paused, so that `query-status` keeps
 //! showing it. The result only goes into the subtask's status (`StatusCell`).
 //!
-//! It borrows (*leases*) the connection that all subtasks of the source share, so it usually needs
-//! no login.
+//! It borrows (leases) the connection that all subtasks of the source share, so it usually needs no
+//! login.
 
 use std::time::Duration;
 

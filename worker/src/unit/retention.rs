@@ -5,7 +5,7 @@
 //! the last answer.
 //!
 //! The *forecast* says how long the source will keep the oldest binlog file that the subtask needs.
-//! It is derived from *listings*: the source's binlog files with its expiry settings.
+//! It is derived from listings: the source's binlog files with its expiry settings.
 
 use std::{sync::Arc, time::Duration};
 

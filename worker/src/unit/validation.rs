@@ -1,9 +1,9 @@
 //! Starts the validator: beside replication, or once after a task that only copies. A validation
 //! error never stops the subtask.
 //!
-//! The subtask's *peers*, the other subtasks of its task, are needed to validate target tables that
-//! merge several sources. `Ownership` holds the configuration of the current run, and `desired` the
-//! latest assignment from the DM-master leader. The `Inbox` receives replication's progress.
+//! The subtask's peers are needed to validate target tables that merge several sources. `Ownership`
+//! holds the configuration of the current run, and `desired` the latest assignment from the
+//! DM-master leader. The `Inbox` receives replication's progress.
 //!
 //! The sweeper is started here too, because it is part of the validator's crate and needs the same
 //! peers.

@@ -1,8 +1,8 @@
 //! Begins an [`Ownership`] of the target.
 //!
 //! An ownership starts with a takeover, and ends as soon as the target contradicts this worker's
-//! state. The progress rows of the main stream belong to the binlog reader; those of the *control
-//! stream* guard metadata writes and the DDL of merged tables.
+//! state. The progress rows of the main stream belong to the binlog reader; those of the control
+//! stream guard metadata writes and the DDL of merged tables.
 
 mod cutover;
 pub mod errant;

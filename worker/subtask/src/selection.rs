@@ -1,8 +1,8 @@
 //! Connects an ownership with the target's record of what the task's sources have migrated
 //! (ADR 142).
 //!
-//! That record is the *selection*: a source's copy rules, address and excluded shards. It stays
-//! when the source leaves the task, because its rows stay in the merged tables.
+//! That record is the selection: a source's copy rules, address and excluded shards. It stays when
+//! the source leaves the task, because its rows stay in the merged tables.
 
 use dm_config::subtask::copy_rules::CopyRules;
 use dm_model::{

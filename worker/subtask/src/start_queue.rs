@@ -1,8 +1,8 @@
 //! Limits the number of subtasks that a worker starts at once.
 //!
 //! A start takes many round trips. Hundreds at once would share the processors until logins time
-//! out and running subtasks stall. A start needs a *slot*. It protects no data, so it simply
-//! expires when it takes too long.
+//! out and running subtasks stall. A start needs a slot. It protects no data, so it simply expires
+//! when it takes too long.
 //!
 //! A slot consists of two permits. A start whose target is silent gives the worker's permit up,
 //! because the target may be unreachable. It keeps the target's permit, because the target may just

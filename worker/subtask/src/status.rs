@@ -5,9 +5,6 @@
 //! heartbeat, so `query-status` asks a worker only to confirm `synced`. Values that must grow
 //! while nothing happens (the lag, the age of a pause) are stored as points in time and computed
 //! when they are read (`wire`). So they also grow when a unit hangs.
-//!
-//! A subtask is *unsettled* while a statement that it has sent has no answer, and may still take
-//! effect in the target.
 
 pub mod bottleneck;
 pub mod confirmation;

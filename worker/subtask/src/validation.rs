@@ -1,5 +1,4 @@
-//! Describes a subtask to the validator. Its *peers*, the task's other subtasks, are needed for
-//! target tables that merge several sources.
+//! Describes a subtask to the validator.
 
 use dm_validator::{Replication, Subtask};
 

@@ -1,7 +1,4 @@
 //! Builds the replication engine's configuration from that of the subtask.
-//!
-//! The *engine* turns binlog events into work for the appliers, without I/O. An *operator* here is
-//! a stored `binlog` command.
 
 use dm_config::SubtaskConfig;
 use dm_cutover_rules::rollback_plan;

@@ -5,9 +5,6 @@
 //! only under this owner's epoch and the row's last version. Two connections that shared a row
 //! would invalidate each other's version. So these functions borrow an idle row for a temporary
 //! connection, and give it back with its new version.
-//!
-//! The *control stream* reads no binlog; its progress rows only fence the coordinator's writes. A
-//! row's *committed-above set* has the committed transactions after its low watermark.
 
 use dm_fence::{CommittedAbove, Intent, Progress, ProgressRow, ReadPoint, StreamId};
 use dm_model::error::{Report, Retry};

@@ -7,8 +7,8 @@
 //! table. A scan also finds the rollbacks inside a large transaction that is applied in several
 //! slices.
 //!
-//! After a failover, the position may be in the binlog of a *former* server. The scan then reads
-//! what the relay log has of such servers first, and continues by GTID on the current one.
+//! After a failover, the position may be in the binlog of a former server. The scan then reads what
+//! the relay log has of such servers first, and continues by GTID on the current one.
 
 use std::sync::Arc;
 

@@ -9,9 +9,6 @@
 //! event is read. A transaction's sequence number counts from the start location. If an owner
 //! crashed and its successor chose another location, the numbers in the progress rows would denote
 //! other transactions (exactly-once.md rule 10).
-//!
-//! The *control stream* reads no binlog; its progress rows only fence the coordinator's writes. A
-//! *fact* is a small value about the subtask in the meta schema.
 
 mod added_tables;
 pub(crate) mod errant;

@@ -7,9 +7,7 @@
 //!
 //! `core` is the coordinator; `control` is the connection that commits its decisions.
 //!
-//! A `steer` function advances one concern, such as table copies, in each step of the loop. A
-//! *check* compares a table with its source after an ALTER or a skipped cascade. The *control
-//! stream* reads no binlog; its progress rows only fence `control` and the DDL of merged tables.
+//! A `steer` function advances one concern, such as table copies, in each step of the loop.
 
 mod catch_up;
 mod check;

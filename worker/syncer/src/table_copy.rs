@@ -6,10 +6,8 @@
 //! target contains.
 //!
 //! A `row` is here such a stored state (`TableStream`), and `now` a table's current definition in
-//! the source. A *repair* is a copy that replaces a table's rows by key, because its values may
-//! differ from the source's; it is not the validator's repair of single rows. A table *takes over*
-//! if it is the new origin of a reference table, which has nothing to do with a new owner's
-//! takeover. These two kinds are copied by the job itself, from one read view.
+//! the source. A table that is repaired has its rows replaced by key. The new origin of a reference
+//! table is copied, too. These two kinds are copied by the job itself, from one read view.
 
 mod departed;
 mod missing_rows;

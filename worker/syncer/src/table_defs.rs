@@ -8,8 +8,7 @@
 //! This module also loads and stores the versions of source definitions that the engine keeps in
 //! the target. An empty table name stands for a database and its default charset.
 //!
-//! The *engine* is the state machine of a stream, which does no I/O itself and gets each answer as
-//! an `Input`. A `row` of type `TableStream` is the stored state of a detached table.
+//! A `row` of type `TableStream` is the stored state of a detached table.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,10 +1,9 @@
-//! Maintains the *trailing copy*: the subtask's progress, written to the checkpoint table of the
-//! original DM (the Go implementation), so that the original DM could resume the task. It is
-//! unrelated to the full copy. It is written every `checkpoint-flush-interval`, at the end, and at
-//! the start unless that follows a crash.
+//! Maintains the trailing copy, from which the original DM could resume the task. It is unrelated
+//! to the full copy. It is written every `checkpoint-flush-interval`, at the end, and at the start
+//! unless that follows a crash.
 //!
 //! That checkpoint has a location before which every change is in the target. After a clean stop it
-//! also has an *exit point*, a location after which no change is in the target.
+//! also has an exit point.
 //!
 //! Replication does not depend on the trailing copy, so a failed write is only a warning. But
 //! replication stops if the original DM also writes to that table.

@@ -1,15 +1,15 @@
-//! Lists the source tables that the validator must compare with the target, and builds a *plan* for
+//! Lists the source tables that the validator must compare with the target, and builds a plan for
 //! each: the compared columns, the key, and a reader (query builder) for each side.
 //!
 //! Shards may be in the validator's own source (`OWN`) or in its peers. `Scope::Table` compares an
 //! unmerged table, and `Scope::Shard` the rows of one shard. `Scope::AllShards` reads every shard,
 //! to find rows that only the target has, or to compare a merged table without a unique key.
 //!
-//! A `Shard` is here any source table, merged or not, and its *group* is all source tables with the
-//! same target. The group's first shard also answers for the rows that only the target has. To
-//! *fold* is here to convert a name to lower case. *Omission* has two senses: `Omissions` are the
-//! DROPs and TRUNCATEs that replication has not applied, and `omission` is a filter that makes rows
-//! differ on purpose.
+//! A `Shard` is here any source table, merged or not, and its group is all source tables with the
+//! same target. The group's first shard also answers for the rows that only the target has. To fold
+//! is here to convert a name to lower case. Omission has two senses: `Omissions` are the DROPs and
+//! TRUNCATEs that replication has not applied, and `omission` is a filter that makes rows differ on
+//! purpose.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,7 +1,7 @@
 //! Compares source and target rows by key, for the validator's table scans and its binlog follower.
 //!
 //! `glance` only reads both sides, so a mismatch may be replication lag. `judge` applies the full
-//! *rule*: read the source, wait for replication, read the target, and check whether the binlog
+//! rule: read the source, wait for replication, read the target, and check whether the binlog
 //! written meanwhile explains the mismatch. READ UNCOMMITTED shows transactions that are logged but
 //! not yet visible.
 //!

@@ -11,7 +11,7 @@
 //! `OWN` is the index of the subtask's own source. `Scope::Table` compares an unmerged table,
 //! `Scope::Shard` the rows of one shard, and `Scope::AllShards` the merged table with all its
 //! shards. A key `is_foreign` if the target has it and this shard does not, so that its row may be
-//! another shard's. A cutover may have a table's changes *postponed*: they are then only counted.
+//! another shard's. A cutover may have a table's changes postponed: they are then only counted.
 
 mod bulk;
 mod cascades;

@@ -1,7 +1,6 @@
 //! The channels through which the validator repairs target rows that differ from the source. It
-//! asks replication for a *hold*: replication reads no further source transaction, so a repair
-//! cannot overwrite a newer change. Meanwhile replication commits the repair's statements under its
-//! fence.
+//! asks replication for a hold: replication reads no further source transaction, so a repair cannot
+//! overwrite a newer change. Meanwhile replication commits the repair's statements under its fence.
 //!
 //! Replication closes the channel of a hold before it continues, so a late repair cannot write.
 

@@ -1,6 +1,5 @@
-//! A *job* is a Tokio task of the validator, such as the scan of one table. Jobs belong to a
-//! *session*, one run of the validator's main loop. They send it their results as events, which
-//! arrive in order, and the session stores them.
+//! A job is a Tokio task of the validator, such as the scan of one table. Jobs send their results
+//! to the validator session as events, which arrive in order, and the session stores them.
 //!
 //! A scan sends `Scanned` after each key range and then `Finished`. The follower sends `Skipped`,
 //! `Altered` and `Followed`. Both send the rows that differ as `Differences`.

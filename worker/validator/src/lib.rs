@@ -40,9 +40,9 @@
 //! 2. Read the row from the source.
 //! 3. Wait until replication has applied everything that the source has logged by now.
 //! 4. Read the row from the target. If it is the same, the row is correct.
-//! 5. Otherwise read the binlog from the position of step 1 to its present end, the *window*. If a
+//! 5. Otherwise read the binlog from the position of step 1 to its present end, the window. If a
 //!    change in it gives the row the target's values, the target was merely newer. If none does,
-//!    the row is a *difference*.
+//!    the row is a difference.
 //!
 //! No step takes a lock or pauses replication, and a row that changes all the time is judged like
 //! any other.
@@ -60,14 +60,14 @@
 //!
 //! # From one row to all rows
 //!
-//! The steps are too expensive for every row, so they are applied only to suspects. A *scan* reads
-//! a table in chunks and compares sums of row hashes, which yields the keys that differ at first
+//! The steps are too expensive for every row, so they are applied only to suspects. A scan reads a
+//! table in chunks and compares sums of row hashes, which yields the keys that differ at first
 //! sight.
 //!
-//! A scan is outdated as soon as it ends. So the *follower* reads the source's binlog, compares
-//! each row that changes, and stores the location that it has reached. If every table has been
-//! scanned and no difference is open, the subtask is valid up to that location. A cutover then
-//! waits only for the follower to compare the last few changes.
+//! A scan is outdated as soon as it ends. So the follower reads the source's binlog, compares each
+//! row that changes, and stores the location that it has reached. If every table has been scanned
+//! and no difference is open, the subtask is valid up to that location. A cutover then waits only
+//! for the follower to compare the last few changes.
 //!
 //! The follower has its own binlog stream, although replication decodes the same events. If it took
 //! its keys from replication, a change that replication loses would never be compared. For the same

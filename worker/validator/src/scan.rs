@@ -1,7 +1,7 @@
 //! Compares all rows of a table, several chunks at a time. Chunks are reported in order, so that
 //! one key says where the scan resumes.
 //!
-//! A *traversal* walks through the table once, with chunk bounds from its `driver` (source or
+//! A traversal walks through the table once, with chunk bounds from its `driver` (source or
 //! target), and the *cursor* is a traversal index with the last finished key. In a merged table,
 //! each shard's scan covers its own rows, and that of the first shard also compares the target with
 //! `AllShards`.

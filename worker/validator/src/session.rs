@@ -1,12 +1,11 @@
 //! The validator's main loop: it polls the settings, starts jobs, and saves what they find.
 //!
-//! A session begins with the stored state and ends at the first failure of a server, so recovery
-//! from an error is the same as a takeover. It also ends when it has had no work for some seconds;
-//! see `standby`.
+//! A validator session begins with the stored state and ends at the first failure of a server, so
+//! recovery from an error is the same as a takeover. It also ends when it has had no work for some
+//! seconds; see `standby`.
 //!
 //! Mode `Once` runs one pass, `Fast` the follower, and `Full` the follower and repeated passes.
 //!
-//! A *session* is here one run of this loop, not a worker's connection to the leader.
 //! `status.validated` is the location before which the follower has compared all changes, and
 //! `status.watched` the position up to which the target's binlog was searched for other writers.
 

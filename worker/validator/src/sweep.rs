@@ -1,4 +1,4 @@
-//! The *sweep*: finishes pending [departures](dm_fence::departure) by deleting the departed shards'
+//! The sweep: finishes pending [departures](dm_fence::departure) by deleting the departed shards'
 //! rows from their merged tables.
 //!
 //! It runs beside replication, whatever the mode of validation is, and learns everything from the
@@ -7,9 +7,8 @@
 //! [`dm_validation::sweep`]. A failure only delays the departures, and is stored with them. A new
 //! owner begins each traversal again.
 //!
-//! A *traversal* is here one walk through a merged table. A shard's *mark* is
-//! its value of the column that names each row's shard. Without one, the sweep must *prove* that no
-//! present shard has a row's key (internals/validation.md, "The sweep").
+//! For a shard without a mark, the sweep must prove that no present shard has a row's key
+//! (internals/validation.md, "The sweep").
 
 mod deletion;
 mod extra_rows;

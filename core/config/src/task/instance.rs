@@ -1,4 +1,4 @@
-//! Resolves `mysql-instances` of a task file. Each entry (*instance*) describes one source, and
+//! Resolves `mysql-instances` of a task file. Each entry (instance) describes one source, and
 //! refers by name to *sections* defined at the top level, such as routes, filters and loader
 //! settings. This module replaces the names with the contents.
 //!

@@ -1,8 +1,5 @@
 //! Determines what limits a subtask that replicates the binlog, from its `Profile`: a summary of
 //! what the main stream has waited for in the last ten seconds.
-//!
-//! A *queue sample* here is the stream's periodic report of its queues to the profiler, not the
-//! UPDATE that resolves a lost COMMIT.
 
 use std::time::Duration;
 

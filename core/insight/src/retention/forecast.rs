@@ -1,6 +1,5 @@
 //! Decides whether the source is about to purge a binlog file that a subtask still needs, and says
-//! so in a sentence for the status. The *age* of a file is the time since the server rotated to the
-//! next one.
+//! so in a sentence for the status.
 
 use std::time::Duration;
 

@@ -2,8 +2,7 @@
 //! how fast they grow. From that it forecasts when the source will purge a file that a subtask
 //! needs.
 //!
-//! The *age* of a file is the time since the next file was created. Timestamps are seconds of the
-//! source's clock.
+//! Timestamps are seconds of the source's clock.
 
 use std::{
     collections::{BTreeMap, VecDeque},

@@ -1,6 +1,6 @@
-//! One replication channel of a source that is itself a replica: its last *reading* (its row in
-//! SHOW REPLICA STATUS), and what the earlier readings add to it. From these it derives the delay
-//! and the advice that the status shows.
+//! One replication channel of a source that is itself a replica: its last row in SHOW REPLICA
+//! STATUS, and what the earlier readings add to it. From these it derives the delay and the advice
+//! that the status shows.
 
 use dm_model::{
     BinlogPosition, UnixMillis, human,

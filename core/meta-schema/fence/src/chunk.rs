@@ -1,8 +1,7 @@
 //! A chunk of the full copy as the target remembers it, written in the transaction of the chunk's
 //! rows.
 //!
-//! Its stored state lets an interrupted copy continue. A *view* is the consistent snapshot from
-//! which it was read.
+//! Its stored state lets an interrupted copy continue.
 
 use std::collections::BTreeMap;
 

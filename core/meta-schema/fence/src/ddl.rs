@@ -10,7 +10,7 @@
 //! [`DdlRun`] for as long as it works on the piece; a new owner creates one from the intent that it
 //! has found.
 //!
-//! Once the statement has run, the piece is *completed* by a transaction that marks its intent as
+//! Once the statement has run, the piece is completed by a transaction that marks its intent as
 //! done. A completion that fails is repeated as often as necessary, but the statement is not.
 //! However, a target that restarts may have kept the commit of the fence and lost that of the
 //! statement, which no progress row shows. So only the connection that saw the effect may complete

@@ -1,4 +1,4 @@
-//! A *departure* records that a merged table may have rows which one of its shards no longer has,
+//! A departure records that a merged table may have rows which one of its shards no longer has,
 //! because DM has omitted the shard's DROP, TRUNCATE or RENAME.
 //!
 //! Replication stores it in the transaction that completes the DDL, after all earlier changes of

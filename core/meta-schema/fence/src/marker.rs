@@ -4,7 +4,7 @@
 //! whatever the subtask writes meanwhile is lost or repeated. The progress rows cannot show this:
 //! a physical restore also resets them, and the dump of an idle subtask does not.
 //!
-//! So each subtask stores a *marker*: a FLOAT with more digits than a server prints. A dump rounds
+//! So each subtask stores a marker: a FLOAT with more digits than a server prints. A dump rounds
 //! it. Copies of the data files, replication, OPTIMIZE TABLE and ALTER TABLE keep it exact.
 //! `tests/cases/cluster/ordinary_events.rs` tries dumps, rebuilds and a copy of the data files.
 

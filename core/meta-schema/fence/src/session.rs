@@ -3,8 +3,6 @@
 //! A connection is registered, and the registration committed, before it writes anything: a
 //! connection that holds locks could not be killed if nobody knew its id. Ids are reused after a
 //! restart, so the server's start time is part of a registration.
-//!
-//! A *session* here is a connection to the target.
 
 pub use dm_model::ServerRun;
 use dm_model::{ClusterId, Epoch};

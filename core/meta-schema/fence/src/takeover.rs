@@ -2,7 +2,7 @@
 //! of `internals/control-plane.md`, "Takeover"; exactly-once.md rule 6 gives their reasons.
 //!
 //! For example, a worker with epoch 8 kills the connections that epoch 7 has registered, locks all
-//! progress rows, writes epoch 8 to them, and commits. This is its *claim*. It then waits until the
+//! progress rows, writes epoch 8 to them, and commits. This is its claim. It then waits until the
 //! old connections have ended, and reads the DDL intents and the resume position.
 //!
 //! [`Takeover::step`] says what to execute next, [`Takeover::answer`] takes what came back. Nothing

@@ -5,8 +5,8 @@
 //! interrupted. The worker does the rest before its first row, and only if DM has not advanced
 //! since.
 //!
-//! The *global row* of DM's checkpoint has the position before which DM has applied all changes,
-//! and the `exit` position, beyond which it has written nothing.
+//! The global row of DM's checkpoint has the position before which DM has applied all changes, and
+//! the `exit` position, beyond which it has written nothing.
 
 use std::collections::BTreeSet;
 

@@ -7,11 +7,11 @@
 //! [`table_info`] (definitions in DM's format). There is no I/O here.
 //!
 //! A task may move here, back to DM, and here again, so either our progress rows or DM's checkpoint
-//! may be newer. So that DM can resume, the worker keeps updating DM's checkpoint. This *trailing
-//! copy* has our epoch in `table_info` of its global row, the row for the whole subtask. DM
-//! replaces that value with every write, so a checkpoint without an epoch was written by DM.
-//! `start-task` decides for all sources before it writes anything. The leader then converts the
-//! checkpoint into progress rows, and workers resume only from those.
+//! may be newer. So that DM can resume, the worker keeps updating DM's checkpoint. This trailing
+//! copy has our epoch in `table_info` of its global row, the row for the whole subtask. DM replaces
+//! that value with every write, so a checkpoint without an epoch was written by DM. `start-task`
+//! decides for all sources before it writes anything. The leader then converts the checkpoint into
+//! progress rows, and workers resume only from those.
 
 pub mod first_write;
 pub mod handover;

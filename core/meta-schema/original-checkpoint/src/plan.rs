@@ -4,14 +4,11 @@
 //!
 //! A state from which rows could be lost or doubled without anybody noticing is refused.
 //!
-//! DM's checkpoint table in the target has a *global* row, before whose location all changes are
-//! applied, and a row for each table, which may be further ahead. The *exit point* is the location
-//! beyond which DM has written nothing; it is missing while DM runs and after a crash. The *replay*
-//! is the range from the global row to the exit point, or else to the end of the binlog. DM may
-//! have applied those changes, so they are repeated in safe mode (as REPLACE and DELETE).
+//! DM's checkpoint table in the target has a global row, before whose location all changes are
+//! applied, and a row for each table, which may be further ahead. DM may have applied the changes
+//! in the replay range, so they are repeated in safe mode (as REPLACE and DELETE).
 //!
-//! A *handover* is the part of an import that `start-task` leaves to the worker: changing DM's own
-//! tables. Until the worker has done it, DM can still resume.
+//! Until the worker has done the handover, DM can still resume.
 //!
 //! `Binlog::Same` means that a position belongs to the current source server, and `Binlog::Other`
 //! that it may date from before a failover.

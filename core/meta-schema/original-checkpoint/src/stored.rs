@@ -2,7 +2,7 @@
 //! `start-task` plans the import of the task from them. Below, "DM" is the original.
 //!
 //! After the import this program keeps writing the checkpoint, so that the task can return to DM.
-//! It marks this *trailing copy* with the worker's epoch.
+//! It marks this trailing copy with the worker's epoch.
 
 use std::collections::BTreeSet;
 

@@ -1,9 +1,7 @@
-//! Stores a subtask's [`Record`] of errant GTIDs in `dm_task_fact`. A GTID is *errant* if a replica
-//! has created it itself, so that its primary lacks it, and *harmless* if its transaction has
-//! changed no migrated table.
+//! Stores a subtask's [`Record`] of errant GTIDs in `dm_task_fact`.
 //!
-//! `dm_fence::errant` decides whether the subtask may move to a server that lacks such GTIDs. This
-//! module also reads the other inputs of that decision: the progress of all streams, and the
+//! `dm_fence::errant` decides whether the subtask may move to a server that lacks its errant GTIDs.
+//! This module also reads the other inputs of that decision: the progress of all streams, and the
 //! server's state. The master, which checks an update of the source, and the worker read the same.
 
 use dm_config::SubtaskConfig;

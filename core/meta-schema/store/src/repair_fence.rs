@@ -6,9 +6,8 @@
 //! was frozen or cut off cannot write to a former source that the application uses again. The row's
 //! change also marks the transaction in the binlog as DM's.
 //!
-//! A *rollback by comparison* returns to the former source without reverse replication: a worker
-//! compares the two servers, and *repairs* the former source by writing the rows that differ. One
-//! such assignment is a *job*. This fence uses a token, not the epoch of the progress rows.
+//! In a rollback by comparison, a worker compares the two servers and repairs the former source.
+//! One such assignment is a job. This fence uses a token, not the epoch of the progress rows.
 
 mod scratch;
 

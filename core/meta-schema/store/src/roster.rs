@@ -1,4 +1,4 @@
-//! The *roster*: which shards the sources of a task have, as far as their changes are applied
+//! The roster: which shards the sources of a task have, as far as their changes are applied
 //! (internals/shard-merge.md, "The roster").
 //!
 //! The syncer, the validator, the sweep and the cutover all get it from [`Roster::read`], and take

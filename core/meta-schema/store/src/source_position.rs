@@ -3,10 +3,6 @@
 //!
 //! Replication stores its position in progress rows. The full copy stores a snapshot position for
 //! each chunk.
-//!
-//! For a task that was imported from the original DM, the *handover* is what the worker must still
-//! do in that DM's tables, and the *replay* is the part of the binlog that it may have written
-//! already.
 
 use dm_config::subtask::copy_rules::CopyRules;
 use dm_fence::{

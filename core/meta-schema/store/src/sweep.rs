@@ -3,8 +3,6 @@
 //!
 //! A sweep concerns all sources of its task, so these queries are not limited to one subtask.
 //! Errors never contain a statement, because those hold row values.
-//!
-//! A departure is *pending* while the sweep has yet to delete its rows.
 
 mod deleter;
 

@@ -3,8 +3,7 @@
 //!
 //! A worker only replaces older rules, so its write needs no fence.
 //!
-//! *Rules* are the settings that decide which rows are written and where, such as filters and
-//! routes. Masters go back in time when they are restored from a backup.
+//! Masters go back in time when they are restored from a backup.
 
 use dm_config::subtask::write_rules::{ConfigFile, SubmittedRules};
 use dm_model::{UnixMillis, quoting::literal};

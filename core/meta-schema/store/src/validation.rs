@@ -5,11 +5,6 @@
 //! differences hold row values.
 //!
 //! Masters write the settings and read the results.
-//!
-//! The *validator* is the part of a worker that compares a subtask's source and target. A
-//! *difference* is a row that it has found unequal, and a *repair* writes the source's row to the
-//! target. Its *budget* is the share of time during which it may work. While a cutover waits, it is
-//! *urgent*, and works without a budget.
 
 mod differences;
 mod membership;

@@ -2,8 +2,8 @@
 //! gets a new ID is copied twice, and a new server that gets a known ID is never copied. So the
 //! user is asked whenever both are possible.
 //!
-//! It is called when `dmctl migrate` runs again for an existing migration. A *known* source is one
-//! that the task has or once had; it is a *member* if the task still has it.
+//! It is called when `dmctl migrate` runs again for an existing migration. A known source is one
+//! that the task has or once had; it is a member if the task still has it.
 
 use std::collections::BTreeSet;
 

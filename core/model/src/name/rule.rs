@@ -1,7 +1,5 @@
 //! When two names of databases, tables, views or sequences are the same in a server.
 //!
-//! *Twins* are different names that are the same under a rule, such as `t` and `T` in TiDB.
-//!
 //! Servers lower each letter separately, and compare the results byte by byte: `e` and `é` always
 //! differ, and so do `σ` and `ς`. `the_rule_is_that_of_the_server` in `tests/cases/sync/twins.rs`
 //! checks every letter against real servers.

@@ -4,9 +4,7 @@
 //! one, and accepts SUPER where it still implies that one: in every MySQL up to 9.7, and in MariaDB
 //! before 11.0. For MariaDB's split, see MDEV-21743.
 //!
-//! A *rollback by comparison* compares the target with the former source and writes the differing
-//! rows there, instead of replicating in reverse. A `provider` is a managed service such as Amazon
-//! RDS.
+//! A `provider` is a managed service such as Amazon RDS.
 
 use super::line::GRANT_OPTION;
 use crate::{Product, Provider, server::Platform};

@@ -10,7 +10,7 @@
 //! with roles, a privilege therefore counts if any candidate has it, so that an account that works
 //! is not refused.
 //!
-//! A *candidate* is here a database-level grant that the server may choose for a database. A `Duty`
+//! A candidate is here a database-level grant that the server may choose for a database. A `Duty`
 //! is something that DM does in a server, and that needs privileges.
 
 use super::{

@@ -3,8 +3,6 @@
 //! The statements that DM prints in advance, those of the manual, and the accounts with which the
 //! tests cut over and roll back come from here. Each list is put together from the ones that the
 //! single steps check, such as [`Duty::REPAIR`].
-//!
-//! A *duty* is something that DM does in a server, and that needs privileges.
 
 use super::{Duty, Platform};
 use crate::Product;

@@ -6,7 +6,7 @@
 //! one measurement window, and keeps the change if it pays (`internals/batches.md`). It affects
 //! only speed: its users must be correct under any limit.
 //!
-//! Such an experiment is a *trial* here. A trial that pays is followed by another, until the limit
+//! Such an experiment is a trial here. A trial that pays is followed by another, until the limit
 //! reaches an end of its range. After one that fails, the controller restores the limit, and
 //! *rests* for some windows.
 

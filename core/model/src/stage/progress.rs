@@ -4,8 +4,7 @@
 //! Neither rows nor bytes alone predict the time: a few rows may hold most of a table's bytes, and
 //! a narrow row costs far more than its bytes. So the *cost* of an [`Amount`] counts both.
 //!
-//! A *pass* is here any reading of whole tables, not only one of validation. The *usual* size of a
-//! row is the lowest average among the samples that were read.
+//! The *usual* size of a row is the lowest average among the samples that were read.
 
 use std::{collections::VecDeque, iter::Sum, ops::Add};
 

@@ -6,11 +6,8 @@
 //! only contribute their results. Members exchange what they know through the leader, with
 //! [`export`] and [`import`]; without a leader, each continues with what it has.
 //!
-//! A *member* is a master or a worker of the DM cluster. A login is *withheld* if it fails without
-//! being sent to the server.
-//!
-//! See the MySQL manual, "Password Management". `tests/cases/passwords/lockout.rs` uses servers
-//! that lock accounts.
+//! The MySQL manual describes the locking of accounts under "Password Management".
+//! `tests/cases/passwords/lockout.rs` uses servers that lock accounts.
 
 mod refusals;
 

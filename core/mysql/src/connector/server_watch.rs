@@ -1,16 +1,15 @@
 //! Closes the connections to a tidb-server that hangs behind a load balancer.
 //!
 //! While a [`Watch`] exists, each new connection of its account to a TiDB is registered under the
-//! server that it has reached. Each of these servers gets a *probe*: one more connection, which
+//! server that it has reached. Each of these servers gets a probe: one more connection, which
 //! repeats a trivial query. The probe decides, and never the duration of another statement.
 //!
 //! Callers see an ordinary lost connection. The server may still execute what it has received, so
 //! the fence alone keeps the rows right. A server without a probe is not judged.
 //!
-//! A *round* is one second of
-//! the watch, not a part of a full copy. A client cannot choose its server behind a load balancer,
-//! so a *search* logs in repeatedly until it reaches the servers that need a probe. `health`
-//! decides when a probe is late and when its server hangs.
+//! The watch counts in rounds of one second. A client cannot choose its server behind a load
+//! balancer, so a *search* logs in repeatedly until it reaches the servers that need a probe.
+//! `health` decides when a probe is late and when its server hangs.
 //!
 //! Probes have a second job. One tidb-server allocates the IDs of all tables with `AUTO_ID_CACHE=1`
 //! (the *counters*). If that server hangs, INSERTs hang on the healthy servers too, until

@@ -1,10 +1,9 @@
 //! Proves that a server has stayed up while another member could not log in to it.
 //!
 //! Logins alone cannot prove that, because a server in a crash loop may be up for each login of one
-//! member, and down for each of another. So a *witness* keeps one connection open, and pings it.
+//! member, and down for each of another. So a witness keeps one connection open, and pings it.
 //!
-//! A member is a master or a worker. In this file, a *probe* is a member's test login to a source
-//! or target, by which the leader learns who can reach that server.
+//! A member is a master or a worker.
 
 use std::{
     collections::BTreeMap,

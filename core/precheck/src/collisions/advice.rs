@@ -4,7 +4,7 @@
 //! `collisions` has sampled unique keys in all shards of each merged table, with a checksum of each
 //! value. A `Tally` counts the sampled keys that several shards have, and how many of those rows
 //! differ. From it, this file guesses a `Kind`: copies of a reference table, a real collision, or a
-//! *move*, in which the application moves a tenant's rows from one shard to another, so that both
+//! move, in which the application moves a tenant's rows from one shard to another, so that both
 //! have them for a while.
 
 use std::collections::BTreeSet;

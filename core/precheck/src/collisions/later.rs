@@ -2,9 +2,9 @@
 //! reference tables. `dmctl migrate` uses it to warn the user. With a shard column such tables
 //! cause no duplicate key, so only a sample of their rows can reveal them.
 //!
-//! The target's tables are listed periodically; each listing is a *round* here. A new table is
-//! empty at first, and reaches the shards one after the other. So it is sampled repeatedly: in its
-//! rounds 1, 2, 4, 8 and so on.
+//! The target's tables are listed periodically; each listing is a round here. A new table is empty
+//! at first, and reaches the shards one after the other. So it is sampled repeatedly: in its rounds
+//! 1, 2, 4, 8 and so on.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

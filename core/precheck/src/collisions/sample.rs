@@ -5,8 +5,7 @@
 //! another's range. The more shards there are, the fewer rows each one contributes.
 //!
 //! The resulting `Tally` lets the precheck distinguish colliding shards from copies of a reference
-//! table, and from a *move*: a tenant's rows that are on two shards while the application moves
-//! them.
+//! table, and from a move: a tenant's rows that are on two shards while the application moves them.
 
 use std::collections::{BTreeMap, BTreeSet};
 

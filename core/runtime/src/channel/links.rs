@@ -1,6 +1,6 @@
 //! Tests whether this process can open a new connection to each master, as it must after the next
-//! election. Such an attempt is called a *probe* here. An open connection proves nothing, because
-//! it survives a new firewall rule and the expiry of a certificate.
+//! election. Such an attempt is called a probe here. An open connection proves nothing, because it
+//! survives a new firewall rule and the expiry of a certificate.
 //!
 //! For the same reason, the last connection that worked is kept. The results are reported over it,
 //! so they reach the masters even when new connections fail.

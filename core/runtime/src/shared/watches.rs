@@ -1,6 +1,6 @@
 //! Lets the subtasks of a process share one background Tokio task, such as the poll for the end of
 //! a source's binlog. There is one task for each key, and it runs while somebody subscribes to its
-//! results. In this file, *task* means a Tokio task.
+//! results. In this file, task means a Tokio task.
 //!
 //! A socket belongs to the runtime that has opened it, and the runtime of a subtask ends with that
 //! subtask. So these tasks run on one thread of their own. They must only wait, and never compute

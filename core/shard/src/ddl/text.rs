@@ -3,8 +3,8 @@
 //! `DROP a, ADD b INT` can produce the same definition, but only the first keeps the values.
 //!
 //! The shard-DDL lock uses this to decide when the DDL of one shard may alter the merged table. An
-//! *opaque* clause runs as written, once all shards have reached it. A DDL with a `danger` waits
-//! for an operator.
+//! opaque clause runs as written, once all shards have reached it. A DDL with a `danger` waits for
+//! an operator.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,8 +2,8 @@
 //! (internals/shard-lock.md, "Constraints and options").
 //!
 //! A dropped constraint and a table option expand: the target runs them for the first shard, the
-//! *leader*, and the *followers* pass them. A new CHECK constraint contracts: it is *pending* until
-//! the last shard has added it. The rest of such a DDL is decided by its columns and indexes.
+//! leader, and the followers pass them. A new CHECK constraint contracts: it is pending until the
+//! last shard has added it. The rest of such a DDL is decided by its columns and indexes.
 
 use std::collections::BTreeSet;
 

@@ -4,8 +4,7 @@
 //! A joining shard can only expand the target, for example by adding a column or widening its type.
 //!
 //! If that is not enough, the shard is either *too new* and waits until the DDL of the other shards
-//! has changed the target, or *too old* and has to be altered and copied. A *late* shard joins with
-//! a definition that the merged table had earlier (see `ddl_log`).
+//! has changed the target, or *too old* and has to be altered and copied.
 
 use std::collections::BTreeMap;
 

@@ -1,11 +1,9 @@
 //! Lets late shards repeat the DDLs that the merged table had before they joined.
 //!
-//! For example, source `a` creates its shard and adds a foreign key, which the target runs.
-//! Source `b` creates its shard afterwards, and reaches the same ALTER. That is a switch, but `a`
-//! never reaches it again, so `b` *repeats* it: it passes without waiting, and the switch does not
-//! run again. The module `ddl_log` records the DDLs, and has the reasoning.
-//!
-//! A *class* is the part of a waiter set with identical statements and definitions.
+//! For example, source `a` creates its shard and adds a foreign key, which the target runs. Source
+//! `b` creates its shard afterwards, and reaches the same ALTER. That is a switch, but `a` never
+//! reaches it again, so `b` repeats it: it passes without waiting, and the switch does not run
+//! again. The module `ddl_log` records the DDLs, and has the reasoning.
 
 use std::collections::BTreeSet;
 

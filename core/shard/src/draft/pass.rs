@@ -3,8 +3,7 @@
 //! same values as in their source. A column's filler is its value in the rows of shards that lack
 //! it: after one shard's `ADD c INT DEFAULT 1`, another shard's `ADD c INT DEFAULT 2` cannot pass.
 //!
-//! A *class* is the part of a waiter set with identical SQL and table definitions. The element's
-//! rollout records which definition each shard has *announced* through its DDL.
+//! The element's rollout records which definition each shard has *announced* through its DDL.
 
 use std::collections::{BTreeMap, BTreeSet};
 

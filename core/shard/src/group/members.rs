@@ -2,7 +2,7 @@
 //! members that need a decision about a DDL or about joining.
 //!
 //! The shard-DDL lock (`Group`) stops a shard at its DDL until the merged table accepts its new
-//! rows. A new shard waits likewise to *join*.
+//! rows. A new shard waits likewise to join.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,7 @@
 //! Handles an execution that the target has refused: which `binlog skip|replace|inject` commands
 //! apply to it, and when it is abandoned.
 //!
-//! The execution's *owner* is the shard whose statements ran. A shard has a *ticket* while it waits
-//! at a DDL, and a `needs_copy_reason` once it is ordered to stop until it is copied again.
+//! The execution's owner is the shard whose statements ran.
 
 use dm_model::{BinlogPosition, SourceId};
 

@@ -2,8 +2,8 @@
 //! resolves the wait.
 //!
 //! `Group::decide` stores the view with each decision. The shards that have reached the DDL are
-//! `arrived`, and those that the lock waits for are `missing`. A lock is also listed while no shard
-//! waits, if the shards differ in a column or index (a *rollout*).
+//! `arrived`, and those that the lock waits for are `missing`. A lock is also listed during a
+//! rollout, even if no shard waits.
 
 use std::collections::BTreeSet;
 

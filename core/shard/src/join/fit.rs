@@ -4,8 +4,8 @@
 //! Only what limits or changes rows counts: columns, unique keys and foreign keys. Their order, the
 //! names of keys and of parent tables, defaults, comments and other indexes may differ.
 //!
-//! A worker calls this before it admits a candidate to a merged table. A *member* is a shard that
-//! already feeds that table. The candidate waits while it fits none of them.
+//! A worker calls this before it admits a candidate to a merged table. The candidate waits while it
+//! fits none of the members.
 
 use dm_ddl::table::{ForeignKey, Index, IndexKind, Table, print};
 use dm_model::quoting::quote_identifier;

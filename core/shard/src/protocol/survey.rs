@@ -2,7 +2,7 @@
 //! (internals/shard-lock.md, "Converging").
 //!
 //! A report describes a shard at its binlog position, which is in the past while the shard waits. A
-//! *survey* describes it as the source has it now. "Present" in the names of types means the same.
+//! survey describes it as the source has it now. "Present" in the names of types means the same.
 //! Only the workers of a reconciled task send a survey.
 
 use dm_ddl::SqlMode;

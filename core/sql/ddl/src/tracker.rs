@@ -5,8 +5,7 @@
 //! with [`Tracker::put`].
 //!
 //! Replication needs these definitions to decode row events: the source shows only its current
-//! ones, which may be ahead of the binlog position. A piece is *modelled* if the parser understood
-//! all of its clauses.
+//! ones, which may be ahead of the binlog position.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,7 @@
 //! Compares strings in a row filter expression as MySQL does: by the collation of their column.
 //!
-//! To *fold* a string is to map it to a key that is the same for all strings that the collation
-//! treats as equal. The caller supplies that function. Keys determine equality. They determine the
-//! order only relative to ASCII characters.
+//! The caller supplies that function. Keys determine equality. They determine the order only
+//! relative to ASCII characters.
 //!
 //! See the MySQL manual, "Collation Coercibility in Expressions". `tests/cases/expression.rs`
 //! compares the results with MySQL and TiDB.

@@ -1,9 +1,9 @@
 //! Parses an expression into a tree, with MySQL's precedence. Every operator becomes a call of a
 //! function of its name.
 //!
-//! The expressions are the row conditions of a task's `expression-filter`. For example,
-//! `a NOT IN (1, 2)` becomes `NOT(IN(a, 1, 2))`. The parser uses precedence climbing: a *level* is
-//! an index into `LEVELS`, and a higher level binds more tightly.
+//! The expressions are the row conditions of a task's `expression-filter`. For example, `a NOT IN
+//! (1, 2)` becomes `NOT(IN(a, 1, 2))`. The parser uses precedence climbing: a level is an index
+//! into `LEVELS`, and a higher level binds more tightly.
 //!
 //! The levels are in the MySQL manual, "Operator Precedence".
 

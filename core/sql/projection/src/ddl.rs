@@ -1,9 +1,8 @@
 //! Decides what the target executes for a DDL statement of the binlog, and refuses those that would
 //! expose a column.
 //!
-//! An *ignored* column is one that the task's `ignore-columns` keeps out of the target, and the
-//! *projected* table is the source's table without such columns. The rules match by name, so a
-//! rename can *expose* a column: no rule covers its new name, and its values would be replicated.
+//! The rules match by name, so a rename can *expose* a column: no rule covers its new name, and its
+//! values would be replicated.
 
 use dm_ddl::{
     Piece, StatementKind,

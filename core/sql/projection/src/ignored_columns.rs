@@ -1,8 +1,8 @@
 //! The compiled rules of one source, and the conditions that its tables must meet.
 //!
-//! The rules are the task's `ignore-columns`, which keep columns out of the target. A table's
-//! *projection* is its definition without these columns. A rule's `columns` must exist, so that a
-//! misspelling or a rename cannot let values through unnoticed; its `optional-columns` need not.
+//! The rules are the task's `ignore-columns`, which keep columns out of the target. A rule's
+//! `columns` must exist, so that a misspelling or a rename cannot let values through unnoticed; its
+//! `optional-columns` need not.
 
 use std::borrow::Cow;
 

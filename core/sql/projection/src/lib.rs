@@ -1,8 +1,6 @@
 //! Leaves the columns that a task lists in `ignore-columns` out of table definitions and DDL.
 //!
-//! DM tracks the complete source definition, because binlog rows are positional. Everything that
-//! faces the target sees its *projection*: the table without the ignored columns, and without the
-//! indexes and CHECK constraints that use them.
+//! DM tracks the complete source definition, because binlog rows are positional.
 //!
 //! Users ignore columns to keep personal data out of the target. A value that was sent cannot be
 //! recalled, so DM stops the task rather than guess. The projection depends only on names and

@@ -1,6 +1,4 @@
 //! The ignored columns of one table, and its definition without them.
-//!
-//! An *ignored* column is one that the task's `ignore-columns` keeps out of the target.
 
 use std::{borrow::Cow, collections::BTreeSet};
 

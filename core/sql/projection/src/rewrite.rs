@@ -3,10 +3,9 @@
 //!
 //! The rewritten statement turns the projection of the old definition into that of the new one.
 //!
-//! The *projection* is the table without the columns in the task's `ignore-columns`. A *hidden*
-//! index is one that uses such a column, so the target lacks it; this is unrelated to INVISIBLE. A
-//! `run` is a range of tokens. The `keeps_*` methods return whether something stays in the
-//! statement, and also record the edits within it.
+//! A *hidden* index is one that uses an ignored column, so the target lacks it; this is unrelated
+//! to INVISIBLE. A `run` is a range of tokens. The `keeps_*` methods return whether something stays
+//! in the statement, and also record the edits within it.
 
 use std::ops::Range;
 

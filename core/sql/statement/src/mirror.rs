@@ -5,10 +5,10 @@
 //! tokens, and later calls only insert their values. `session` has the rules for SET and for
 //! transaction statements.
 //!
-//! The *mirror* repeats the clients' statements in the target before a cutover, to find those that
-//! it refuses or runs more slowly. It must not change the target, so a *proof* is the decision that
-//! a statement is harmless and how it may be sent. A *template* is a statement with a *hole* in
-//! place of each value.
+//! The mirror repeats the clients' statements in the target before a cutover, to find those that it
+//! refuses or runs more slowly. It must not change the target, so a proof is the decision that a
+//! statement is harmless and how it may be sent. A template is a statement with a *hole* in place
+//! of each value.
 
 mod lookup;
 mod session;

@@ -5,8 +5,8 @@
 //! until the copy begins: replication would continue meanwhile, and a cascade, RENAME or EXCHANGE
 //! PARTITION could spread them to tables that are not copied.
 //!
-//! `binlog replace` executes the given SQL instead of the ALTER. The *partner* is the other table
-//! of an EXCHANGE PARTITION, and *steps* are the statements into which the ALTER was translated.
+//! `binlog replace` executes the given SQL instead of the ALTER. In an EXCHANGE PARTITION,
+//! `partner` is the other table.
 
 use dm_ddl::Piece;
 use dm_ddl::alter::{Change, PartitionChange};

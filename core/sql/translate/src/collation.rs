@@ -10,7 +10,7 @@
 //! `binary-columns`. It is a setting and not a command, because later DDL and copies must keep the
 //! column binary.
 //!
-//! The *rules* of a collation are its name without the charset, such as `general_ci`. `own` is the
+//! The rules of a collation are its name without the charset, such as `general_ci`. `own` is the
 //! source's collation or charset, and `there` is the target's.
 
 use std::collections::BTreeSet;

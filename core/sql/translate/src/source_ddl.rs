@@ -2,9 +2,7 @@
 //! after it. Its methods derive facts that several stages need, such as which columns change their
 //! collation.
 //!
-//! `old` and `new` are a column's source definitions before and after the statement. A *key
-//! collation* is the binary collation that a column gets instead of the nearest substitute: one in
-//! `binary-columns`, or an ENUM or SET whose members would be equal.
+//! `old` and `new` are a column's source definitions before and after the statement.
 
 use dm_ddl::alter::Change;
 use dm_ddl::table::{Column, DataType, Index, IndexKind, IndexOn, SchemaDefaults, Table};

@@ -1,5 +1,5 @@
-//! Reads the general and slow query logs of MySQL and MariaDB, and follows each session's database
-//! and settings.
+//! Reads the general and slow query logs of MySQL and MariaDB, and follows each client session's
+//! database and settings.
 //!
 //! Neither format escapes statements, so a value with line breaks can forge an entry. That adds a
 //! statement to the workload, which is untrusted anyway.
@@ -7,8 +7,7 @@
 //! DM's own sessions are left out. They are recognized by their statements, because DM may share
 //! the application's account.
 //!
-//! The result is the *workload* that `dmctl check-statements --log` tries in the target. A
-//! *session* here is a client's connection to the server that wrote the log.
+//! The result is the workload that `dmctl check-statements --log` tries in the target.
 
 use std::collections::BTreeMap;
 use std::mem::take;

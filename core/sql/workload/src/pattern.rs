@@ -1,7 +1,7 @@
 //! Removes the values and comments from a statement, so that calls of one kind have the same text.
 //!
-//! A *kind* is what `performance_schema` calls a digest. Lists and further rows are collapsed too:
-//! `IN (1, 2)` becomes `IN (...)`, and `VALUES (1), (2)` becomes `VALUES (?)`.
+//! Lists and further rows are collapsed too: `IN (1, 2)` becomes `IN (...)`, and `VALUES (1), (2)`
+//! becomes `VALUES (?)`.
 
 use dm_ddl::ParseContext;
 use dm_ddl::lexer::{Token, TokenKind};

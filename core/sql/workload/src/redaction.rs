@@ -7,8 +7,7 @@
 //! they keep their text. Of every other statement, just enough remains to name it in a report, or
 //! the constant text of its [`SessionMode`]s.
 //!
-//! A *workload* is the record of an application's statements that `dmctl check-statements` tries in
-//! the target. A *pattern* is a statement with `?` for each value. An *outline* is less: its first
+//! A *pattern* is a statement with `?` for each value. An outline has less: the statement's first
 //! two words and its qualified names.
 
 use dm_ddl::ParseContext;

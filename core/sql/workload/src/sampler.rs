@@ -1,7 +1,7 @@
 //! Chooses which statements of live traffic are worth [recording](crate::Workload::record), which
 //! is too slow for all of them. A rare statement is always chosen, however frequent the others are.
 //!
-//! dm-proxy calls this for its clients' statements. The first 100 calls of a *shape*, a cheap
+//! dm-proxy calls this for its clients' statements. The first 100 calls of a shape, a cheap
 //! approximation of a digest, are all chosen; later ones whenever the count has grown by 1%.
 
 use std::collections::BTreeMap;

@@ -1,11 +1,7 @@
-//! Recognizes the statements by which a session asks for a behaviour that some targets lack.
+//! Recognizes the statements by which a client session asks for a behaviour that some targets lack.
 //!
 //! A workload keeps only the outline of an unusual SET, because such text can contain a secret. A
 //! [`SessionMode`] has a constant text, which the workload can keep instead.
-//!
-//! The *workload* is the record of an application's statements that `dmctl check-statements`
-//! examines, and an *outline* has only a statement's first two words and qualified names. A
-//! *session* here is a client's connection.
 
 use dm_ddl::ParseContext;
 

@@ -4,8 +4,7 @@
 //! function but CONCAT and REPLACE. Such a statement holds no password and affects no other
 //! session, so a workload keeps it and a server may run it.
 //!
-//! The *workload* is the record of an application's statements that `dmctl check-statements` tries
-//! in the target. Lists of words are strings: `eat("SESSION LOCAL")` consumes either word.
+//! Lists of words are strings: `eat("SESSION LOCAL")` consumes either word.
 
 use dm_ddl::ParseContext;
 use dm_ddl::lexer::{Token, TokenKind, lex};

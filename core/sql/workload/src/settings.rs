@@ -1,8 +1,8 @@
-//! The session variables that change what a statement means, as a session's `SET` statements assign
-//! them.
+//! The client session variables that change what a statement means, as a session's `SET` statements
+//! assign them.
 //!
 //! Each recorded statement of an application carries these, so that `dmctl check-statements` can
-//! try it under the same settings. A *session* here is a client's connection.
+//! try it under the same settings.
 
 use dm_ddl::{ParseContext, SqlMode, lexer::lex};
 use serde::{Deserialize, Serialize};

@@ -1,8 +1,8 @@
-//! Which variables a session has set by itself, so that the server's global values do not apply to
-//! it.
+//! Which variables a client session has set by itself, so that the server's global values do not
+//! apply to it.
 //!
-//! A *session* here is an application's connection. If every session sets a variable, it does not
-//! matter that its global value differs between source and target.
+//! If every session sets a variable, it does not matter that its global value differs between
+//! source and target.
 
 use serde::{Deserialize, Serialize};
 

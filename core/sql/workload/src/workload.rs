@@ -1,10 +1,9 @@
 //! Counts the calls of each kind of statement, and keeps a few dissimilar samples. What exceeds the
 //! size limit is counted as omitted, so the share that was checked stays true.
 //!
-//! A *kind* is what `performance_schema` calls a digest, and a *sample* is one call with its
-//! values. `dmctl check-statements` tries the samples in the target. Samples are dissimilar if
-//! their settings differ, or the *classes* of their strings, such as mixed case, non-ASCII or a
-//! trailing space: servers may agree on one class and disagree on another.
+//! `dmctl check-statements` tries the samples in the target. Samples are dissimilar if their
+//! settings differ, or the classes of their strings, such as mixed case, non-ASCII or a trailing
+//! space: servers may agree on one class and disagree on another.
 
 use std::cmp::Reverse;
 

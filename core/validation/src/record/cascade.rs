@@ -1,7 +1,7 @@
 //! The foreign-key cascades that can change a table. The binlog does not name their rows, so only a
 //! scan compares them.
 //!
-//! The validator of a reverse task *inherits* the results of the task that was cut over, instead of
+//! The validator of a reverse task inherits the results of the task that was cut over, instead of
 //! scanning all rows again. A cascade that may have reached a table ends its inherited result.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,8 +1,7 @@
-//! *Leftover rows* are in the target only because replication has omitted a DROP or TRUNCATE.
+//! Leftover rows are in the target only because of an omission.
 //!
 //! Nothing distinguishes them from other rows that no source table has, and there may be millions.
-//! So in a table with such an *omission*, validation counts all those rows instead of storing them
-//! as differences.
+//! So in such a table, validation counts all those rows instead of storing them as differences.
 
 use dm_model::{TableName, human};
 use serde::{Deserialize, Serialize};

@@ -3,9 +3,7 @@
 //!
 //! The validator stores these records in the target for `dmctl validation` and the cutover.
 //!
-//! A *scan* compares all rows of one table, in one or two *traversals* (walks through its chunks),
-//! and a *pass* is one scan of every table. After a scan, the validator compares the rows that the
-//! source's binlog names.
+//! After a scan, the validator compares the rows that the source's binlog names.
 
 use std::collections::BTreeMap;
 

@@ -1,10 +1,9 @@
 //! How a table is cut into chunks. The choice affects only the cost: every list of traversals finds
 //! all suspects.
 //!
-//! The validator compares source and target one chunk at a time; *suspects* are keys whose rows
-//! mismatch. Reading the same range on both sides is cheapest, but needs the same sort order.
-//! Otherwise the keys of one side are looked up in the other, which cannot find rows that only the
-//! other has.
+//! The validator compares source and target one chunk at a time. Reading the same range on both
+//! sides is cheapest, but needs the same sort order. Otherwise the keys of one side are looked up
+//! in the other, which cannot find rows that only the other has.
 
 use std::mem::discriminant;
 

@@ -1,5 +1,4 @@
-//! Prints a line about each server of `migrate`, and runs the *preflight checks*: read-only checks
-//! that dmctl makes itself, before the cluster's precheck.
+//! Prints a line about each server of `migrate`, and runs the preflight checks.
 
 use std::collections::BTreeSet;
 

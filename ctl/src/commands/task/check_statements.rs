@@ -3,8 +3,7 @@
 //! and for a lack of evidence.
 //!
 //! The check finds the application's statements that the target refuses, answers differently or
-//! runs without an index. A *kind* is all statements with the same digest, and a `Workload` is the
-//! kinds of a general or slow query log.
+//! runs without an index.
 
 use std::{
     fs::File,

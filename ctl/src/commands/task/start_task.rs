@@ -1,6 +1,6 @@
 //! `start-task`: sends a task file to the leader, and prints the precheck's report and the result.
 //!
-//! A *takeover* here means that the task continues a task of the original DM. It is not a worker's
+//! A takeover here means that the task continues a task of the original DM. It is not a worker's
 //! takeover of a subtask.
 
 use anyhow::Result;

@@ -1,6 +1,5 @@
 //! The plan of a rollback by comparison. Such a rollback has no reverse task: it compares the
-//! former source with the target, and *repairs* the former source by inserting, updating and
-//! deleting the rows that differ.
+//! former source with the target, and repairs it.
 
 use dm_cutover_machine::checklist::Topic;
 use dm_model::human::count;

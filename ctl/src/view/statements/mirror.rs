@@ -1,7 +1,6 @@
 //! The report of `mirror`, in which the proxies also try the application's statements in the
 //! target. It has the digests, ranked by the time that the target adds to their calls; the
-//! execution plans of the worst; the findings; and the *gaps*, which are statements that were not
-//! tried or have no verdict. The verdict comes last.
+//! execution plans of the worst; the findings; and the coverage gaps. The verdict comes last.
 
 use dm_model::human;
 use dm_proto::pb::{MirrorReport, MirroredDigest, MirroredSide};

@@ -1,6 +1,5 @@
-//! The *mark* is the record that DM has created or adopted an account: a privilege on a database
-//! that does not exist (ADR 108). To *adopt* is to take charge of an existing account, with
-//! `--adopt`.
+//! DM marks each account that it has created or adopted, with a privilege on a database that does
+//! not exist (ADR 108).
 //!
 //! The mark is in the grant tables, so an administrator's script writes it too, and it disappears
 //! with its account. The name of that database is `dm:TASK`, where `TASK` is a hash of the task's

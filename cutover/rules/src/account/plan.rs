@@ -2,13 +2,12 @@
 //! faults of its accounts. The checklist's item Accounts is the faults, and `dmctl prepare`
 //! executes the statements.
 //!
-//! The plan changes only accounts that have DM's mark, or that the operator adopts. It is empty if
-//! the accounts are equal, however their grants are written, so after a cutover the plan for the
-//! other direction has only what has changed since.
+//! The plan changes only accounts that have DM's account mark, or that the operator adopts. It is
+//! empty if the accounts are equal, however their grants are written, so after a cutover the plan
+//! for the other direction has only what has changed since.
 //!
-//! DM's *mark* is a privilege that records that DM has created or adopted an account. With
-//! `--adopt`, the operator lets DM change existing accounts as well. In a rollback, the *source* is
-//! the server that the application leaves, and the *target* its former server.
+//! With `--adopt`, the operator lets DM change existing accounts as well. In a rollback, the source
+//! is the server that the application leaves, and the target its former server.
 
 mod credential;
 mod later_databases;

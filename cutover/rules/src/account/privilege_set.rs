@@ -7,9 +7,7 @@
 //! `tests/cases/readiness/accounts.rs` tests the choice of accounts, grants and roles with
 //! generated accounts in MySQL, MariaDB and TiDB.
 //!
-//! The *matching accounts* of a session are those of its user name whose host matches the client;
-//! the server takes database and object privileges from them, too. A *holder* is an account or role
-//! whose own grants count for a session.
+//! The server also takes database and object privileges from the matching accounts of a session.
 
 use std::collections::{BTreeMap, BTreeSet};
 

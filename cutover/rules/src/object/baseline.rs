@@ -5,7 +5,7 @@
 //! instead records a hash of each side's text when the two correspond, and later compares each side
 //! with its own hash.
 //!
-//! That record is the *baseline*. It is needed because `dmctl prepare` creates views and routines
+//! That record is the baseline. It is needed because `dmctl prepare` creates views and routines
 //! days before the cutover, so they become outdated, and because the target may have objects of
 //! another application. DM replaces or drops an object only if it has created or adopted it, and
 //! only while the target's hash is unchanged. A rollback reads the same entries with the sides

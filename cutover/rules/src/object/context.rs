@@ -10,8 +10,7 @@
 //! may use the database meanwhile, and a crash would leave the wrong default. Dynamic SQL, and
 //! variables that MariaDB's Oracle mode declares without DECLARE, are not inspected.
 //!
-//! A *substitute* is the collation that the target uses for one that it lacks. `own` is the
-//! source's value throughout.
+//! `own` is the source's value throughout.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -8,10 +8,9 @@
 //! A plan follows from the definitions and the [`Baseline`] alone, so after an interruption the
 //! next one has what remains. Whatever a step leaves out is in the table's [`Report`].
 //!
-//! The DDL runs in phases before and after the *repair*, in which a rollback by comparison makes
-//! the former source's rows equal to the target's. Of a table's definitions, `former` is the former
-//! source's present one, `current` the target's, and `wanted` the one that the former source is to
-//! have.
+//! The DDL runs in phases before and after the repair of the rows. Of a table's definitions,
+//! `former` is the former source's present one, `current` the target's, and `wanted` the one that
+//! the former source is to have.
 
 mod baseline;
 mod clauses;

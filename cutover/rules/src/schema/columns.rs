@@ -1,9 +1,6 @@
 //! Compares the columns of a source table and a target table.
 //!
-//! A *correction* here is the ALTER TABLE clause that removes a difference in the target. It is
-//! taken from the *translation*, the CREATE TABLE that the full copy would run. A `Shard` is a
-//! source table, merged or not. A *substitute* is the type or collation that the translation has
-//! instead of the source's.
+//! Corrections are taken from the translation. A `Shard` is a source table, merged or not.
 
 use dm_ddl::{
     byte_string,

@@ -1,9 +1,7 @@
 //! Compares the indexes, foreign keys and CHECK constraints of a source table and a target table,
 //! by what they do and not by their names.
 //!
-//! A *correction* here is the ALTER TABLE clause that removes a difference in the target. It is
-//! taken from the *translation*, the CREATE TABLE that the full copy would run. A `Shard` is a
-//! source table, merged or not.
+//! Corrections are taken from the translation. A `Shard` is a source table, merged or not.
 
 use dm_ddl::table::{ForeignKey, Index, IndexKind, IndexOn, IndexPart, print};
 use dm_model::quoting::quote_identifier;

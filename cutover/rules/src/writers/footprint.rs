@@ -1,7 +1,7 @@
 //! The part of a server that a task migrates, and the stored programs and views through which a
 //! client can write to it.
 //!
-//! The write block uses this *footprint* to decide which accounts and sessions can write. It is not
+//! The write block uses this footprint to decide which accounts and sessions can write. It is not
 //! the footprint of a proxy's session.
 
 use std::collections::BTreeSet;

@@ -1,8 +1,8 @@
 //! What each kind of write block would do to the accounts and sessions of one server.
 //!
 //! `BlockKind::Accounts` locks accounts, and `BlockKind::Server` also sets `read_only`. An account
-//! is *selected* if the block takes it for the application's, and *passes* if it can still write
-//! afterwards. It is *seen* if the process list has a session of it that uses migrated tables. The
+//! is *selected* if the block takes it for the application's, and passes if it can still write
+//! afterwards. It is seen if the process list has a session of it that uses migrated tables. The
 //! `Footprint` is the migrated part of the server.
 
 use std::collections::BTreeSet;

@@ -1,7 +1,7 @@
-//! The sessions of a server: their accounts, and their open transactions.
+//! The client sessions of a server: their accounts, and their open transactions.
 //!
-//! A *session* here is a client's connection, as the process list shows it. The write block uses
-//! this to find the sessions that can write to the migrated part of the server (`Footprint`).
+//! The write block uses this to find the sessions that can write to the migrated part of the server
+//! (`Footprint`).
 
 use std::{fmt, net::IpAddr};
 

@@ -4,9 +4,8 @@
 //! hashes, or a session of dm-proxy has logged in to both servers with it.
 //!
 //! The leader cannot prove it by logging in as the application, because it connects from another
-//! host and may be matched to another account. Nor is the proof recorded in DM's *mark*, the grant
-//! by which DM recognizes the accounts that it may change (ADR 108): writing that needs an
-//! administrator, and would let DM change the account from then on.
+//! host and may be matched to another account. Nor is the proof recorded in the account mark (ADR
+//! 108): writing that needs an administrator, and would let DM change the account from then on.
 
 use dm_cutover_machine::checklist::{Finding, FindingId};
 use dm_cutover_rules::account::{Account, password_digest};

@@ -2,10 +2,9 @@
 //! which ones a cutover or rollback creates, replaces or drops (ADR 147). In a rollback, the target
 //! is the former source.
 //!
-//! The *baseline* here is DM's record in the target of both sides' definitions, as hashes, from
-//! when it last compared or changed each object. For triggers and events, only the entries that the
-//! cutover in the other direction has stored allow a replacement or a drop. So DM changes nothing
-//! but what the application has changed since that cutover.
+//! For triggers and events, only the entries that the cutover in the other direction has stored
+//! allow a replacement or a drop. So DM changes nothing but what the application has changed since
+//! that cutover.
 //!
 //! A `Creation` is one object of a source with its name and definition in the target; its `refusal`
 //! says why DM cannot create it there.

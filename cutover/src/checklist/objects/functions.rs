@@ -10,8 +10,8 @@
 //! `tests/cases/migrate/invoker_functions.rs` and `a_view_may_call_a_function_that_the_target_has`
 //! in `tests/cases/cutover_checklist/updates.rs`.
 //!
-//! A *stub* has the signature of the function, and only returns NULL. A `Creation` is one object of
-//! a source with its name and definition in the target; its `refusal` says why DM cannot create it
+//! A stub has the signature of the function, and only returns NULL. A `Creation` is one object of a
+//! source with its name and definition in the target; its `refusal` says why DM cannot create it
 //! there.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,11 +1,8 @@
-//! Compares the sources' views and routines (the *passive* objects, which run only when they are
-//! used) with the target's, to decide which ones DM creates, replaces or drops.
+//! Compares the sources' views and routines (the passive objects) with the target's, to decide
+//! which ones DM creates, replaces or drops.
 //!
-//! The *baseline* here is DM's record in the target of both sides' definitions, as hashes, from
-//! when it last compared or changed each object. DM *manages* an object that it has created or
-//! adopted and that nobody has changed since, and changes no other one. A `Creation` is one object
-//! of a source with its name and definition in the target; its `refusal` says why DM cannot create
-//! it there.
+//! A `Creation` is one object of a source with its name and definition in the target; its `refusal`
+//! says why DM cannot create it there.
 
 use std::collections::{BTreeMap, BTreeSet};
 

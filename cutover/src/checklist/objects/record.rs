@@ -1,7 +1,7 @@
 //! Reads and writes the [`Baseline`] of a task, which is a table in its target's meta schema. For
 //! each view and stored program, it has a hash of both sides' definitions from when DM last
-//! compared or changed the object. It shows which side has changed since, and whether DM *manages*
-//! the target's object: has created or adopted it, and so may replace or drop it.
+//! compared or changed the object. It shows which side has changed since, and whether DM manages
+//! the target's object.
 //!
 //! An account that may not use the meta schema has no baseline. DM then still creates what is
 //! missing, but replaces and drops nothing.

@@ -1,7 +1,7 @@
 //! Asks the target which of the missing objects the cutover can create there.
 //!
 //! A `Creation` is one object of a source with its name and definition in the target; its `refusal`
-//! says why DM cannot create it there. An object's DEFINER is an *orphan* in a server that has no
+//! says why DM cannot create it there. An object's DEFINER is an orphan in a server that has no
 //! such account.
 
 use std::collections::{BTreeMap, BTreeSet};

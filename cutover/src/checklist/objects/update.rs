@@ -1,14 +1,13 @@
 //! Creates, replaces and drops the target's views and routines, for `dmctl prepare` or a cutover,
-//! and records that in the baseline. The *baseline* here is DM's record in the target of both
-//! sides' definitions, as hashes, from when it last compared or changed each object. DM replaces an
-//! object only if that record shows it to be DM's own.
+//! and records that in the baseline. DM replaces an object only if that record shows it to be DM's
+//! own.
 //!
 //! DDL cannot commit together with the record. So each object is first recorded as *changing*,
 //! without a hash, which lets the next update replace whatever an interrupted one has left under
 //! that name. An update is never undone.
 //!
-//! In MariaDB, a function may first be created as a *stub* that only returns NULL, so that creating
-//! a view cannot run its code with DM's account (ADR 98).
+//! In MariaDB, a function may first be created as a stub that only returns NULL, so that creating a
+//! view cannot run its code with DM's account (ADR 98).
 
 use std::collections::{BTreeMap, BTreeSet};
 

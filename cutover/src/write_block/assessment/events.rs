@@ -1,9 +1,9 @@
 //! Plans which scheduled events the write block disables. Every kind of block does that, because
 //! neither an account lock nor `read_only` stops an administrator's event.
 //!
-//! An event of a migrated database is *migrated*, and moves to the target. A *foreign* event
-//! belongs to another database, but may still write to migrated tables. It is *opaque* if DM cannot
-//! determine that, because it uses dynamic SQL or a procedure that DM cannot read.
+//! An event of a migrated database is *migrated*, and moves to the target. A foreign event belongs
+//! to another database, but may still write to migrated tables. It is opaque if DM cannot determine
+//! that, because it uses dynamic SQL or a procedure that DM cannot read.
 
 use dm_cutover_machine::{
     checklist::{Finding, Severity},

@@ -5,10 +5,10 @@
 //! `tidb_super_read_only` instead, because that stops every other application of the cluster.
 //!
 //! The summary has counters of executions and affected rows for each digest. DM remembers them at
-//! the *mark*, which is its first read, and reports a digest whose counters have grown since. It
-//! does not use the timestamp `last_seen`, which has whole seconds, comes from several clocks, and
-//! also advances for a statement that changes nothing. Only for a server that has not answered
-//! before, and so has no earlier counters, do the timestamps decide.
+//! the mark, which is its first read, and reports a digest whose counters have grown since. It does
+//! not use the timestamp `last_seen`, which has whole seconds, comes from several clocks, and also
+//! advances for a statement that changes nothing. Only for a server that has not answered before,
+//! and so has no earlier counters, do the timestamps decide.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,4 +1,4 @@
-//! Converts between source *objects*, the JSON of `/api/v1`, and the YAML source files that the
+//! Converts between source objects, the JSON of `/api/v1`, and the YAML source files that the
 //! cluster stores. An update keeps the file's keys for which the object has no field.
 
 use dm_config::{SourceConfig, redact::url_credentials};

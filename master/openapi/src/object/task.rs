@@ -1,5 +1,5 @@
-//! Converts between task *objects*, the JSON of the original DM's `/api/v1`, and the YAML task
-//! files that the cluster stores.
+//! Converts between task objects, the JSON of the original DM's `/api/v1`, and the YAML task files
+//! that the cluster stores.
 //!
 //! A file can say more than an object. What a round trip would change is listed in
 //! `omitted_settings`, and such an object never becomes a file: a lost filter would replicate rows

@@ -1,5 +1,4 @@
-//! The handlers of `/api/v1/tasks/templates`. A *template* is the JSON object of a task that the
-//! masters only store for clients; it never runs.
+//! The handlers of `/api/v1/tasks/templates`.
 
 use dm_proto::pb::{self, ObjectKind::TemplateObject, ObjectOp};
 

@@ -1,5 +1,5 @@
 //! Classifies the end of a write-ahead log (WAL) of RocksDB. In its format (`db/log_format.h`), a
-//! *record* is one write batch, and is split into *fragments* at the boundaries of blocks.
+//! record is one write batch, and is split into *fragments* at the boundaries of blocks.
 //!
 //! Each batch is synced before the next one is written. So a power cut can tear only the last
 //! record, which was not acknowledged, but in any way: each of its sectors may have the new bytes,

@@ -3,9 +3,9 @@
 //!
 //! Node id 0 marks a store that belongs to no cluster yet.
 //!
-//! An *initial member* is a master listed in `initial-cluster`. All initial members derive the same
-//! cluster id, node ids and first membership from that list. Any other master *joins*: the leader
-//! assigns its node id and adds it as a learner, and it then asks to become a voter.
+//! All initial members derive the same cluster id, node ids and first membership from that list.
+//! Any other master joins: the leader assigns its node id and adds it as a learner, and it then
+//! asks to become a voter.
 
 use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 

@@ -1,7 +1,7 @@
 //! Gives the audit record of a cutover or rollback the outcome of that cutover, which goes on after
 //! its request has been answered.
 //!
-//! Until then the record is `started`, and a *link* in the replicated key-value space connects it
+//! Until then the record is `started`, and a link in the replicated key-value space connects it
 //! with the cutover, so that any later leader can complete it. Without its link a record stays
 //! `started`; it never becomes `done` by default.
 

@@ -4,7 +4,7 @@
 //! The command returns when the decision is in the Raft log. Workers act on it the next time they
 //! ask the lock.
 //!
-//! A lock's *owner* is, as in the original DM, the source that executes the DDL in the target, and
+//! A lock's owner is, as in the original DM, the source that executes the DDL in the target, and
 //! not a subtask's worker. An operator unlocks a lock to execute or skip the DDL without further
 //! waiting, or to declare a shard or a source gone.
 

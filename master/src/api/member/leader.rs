@@ -1,6 +1,5 @@
 //! Handles `transfer-leader` and `operate-leader`. A transfer is a failover drill, which the old
-//! leader runs to its end and judges from the new leader's answers (see `dm_state::drill`). An
-//! *evicted* master is one that an operator has barred from leading.
+//! leader runs to its end and judges from the new leader's answers (see `dm_state::drill`).
 
 pub(crate) mod inventory;
 mod successor;

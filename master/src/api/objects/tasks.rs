@@ -1,5 +1,5 @@
-//! Creates and updates a task from its *object*, the JSON form in the original DM's HTTP API, and
-//! describes its subtasks. Creating a task does not start it.
+//! Creates and updates a task from its API object, and describes its subtasks. Creating a task does
+//! not start it.
 
 use std::sync::Arc;
 

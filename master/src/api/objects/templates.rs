@@ -1,6 +1,5 @@
-//! Task templates of the original DM's HTTP API. A *template* is the JSON object of a task, stored
-//! in the replicated key-value space for clients. It never runs, so it is only checked against the
-//! API's JSON schema.
+//! Task templates of the original DM's HTTP API. A template is stored in the replicated key-value
+//! space. It never runs, so it is only checked against the API's JSON schema.
 
 use dm_model::TaskName;
 use dm_openapi::{

@@ -1,8 +1,6 @@
 //! `start-relay`, `stop-relay`, `pause-relay`, `resume-relay` and `purge-relay`. The first four
 //! change the replicated state and wait for the worker's report. A purge is a request to the
 //! worker.
-//!
-//! The *relay log* is a copy of the source's binlog that the source's worker keeps in `relay-dir`.
 
 use std::time::Duration;
 

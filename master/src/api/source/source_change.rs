@@ -3,9 +3,6 @@
 //!
 //! `operate-source update` may point a source to another server. Each subtask has stored its
 //! binlog locations in the target, and must be able to resume from them on the new server.
-//!
-//! An *errant* transaction is one that a replica has executed itself, so that its primary lacks its
-//! GTID.
 
 use dm_config::{
     SourceConfig, SubtaskConfig, TaskConfig,

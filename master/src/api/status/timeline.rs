@@ -1,9 +1,5 @@
 //! A task's lag samples and events. They are in the replicated state, so any master can answer
 //! without a leader.
-//!
-//! The *timeline* has a task's events, such as errors and failovers. A *sample* is the lag and the
-//! throughput of one subtask in one interval, a *frame* has the samples of all subtasks for that
-//! interval, and a *series* has those of one subtask over time.
 
 use std::collections::BTreeMap;
 

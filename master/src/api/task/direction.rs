@@ -2,9 +2,8 @@
 //! its reverse task from replicating each other's writes (ADR 47).
 //!
 //! The masters' state may be older than a cutover, so the servers have evidence too: a cutover
-//! marks the task's checkpoints as ended, and writes a *record* (`dm_primary`) to the server that
-//! it makes the primary. The *opposite* task is the one for the other direction: `shop-back` for
-//! `shop`, and vice versa.
+//! marks the task's checkpoints as ended, and writes a record (`dm_primary`) to the server that it
+//! makes the primary.
 
 use std::time::Duration;
 

@@ -3,7 +3,7 @@
 //! A target table must have exactly the rows of its origin as of that source's checkpoint. So an
 //! origin changes only through an update, which makes the new one copy the table again.
 //!
-//! An *entry* (`Rule`) of `reference-tables` in the task file names some target tables, and the
+//! An entry (`Rule`) of `reference-tables` in the task file names some target tables, and the
 //! source and database that are their origin.
 
 use std::collections::BTreeSet;

@@ -3,8 +3,8 @@
 //! prepares the *meta data* (the progress tables in the target), commits the task with one subtask
 //! per source, and waits for the workers.
 //!
-//! `--take-over` claims meta data that another (*foreign*) cluster wrote. The target accepts only
-//! the highest epoch, so this cluster may have to raise its incarnation.
+//! `--take-over` claims meta data that another (foreign) cluster wrote. The target accepts only the
+//! highest epoch, so this cluster may have to raise its incarnation.
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -1,7 +1,7 @@
 //! Hands commands for single tables to the workers of their subtasks.
 //!
 //! A command (suspend, resume, copy or add a table) is stored with its subtask in the replicated
-//! state, and is *pending* until the worker has carried it out.
+//! state, and is pending until the worker has carried it out.
 
 use dm_model::SubtaskId;
 use dm_state::{

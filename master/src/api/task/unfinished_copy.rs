@@ -5,9 +5,8 @@
 //! `ignore-checking-items` does not switch this off: the target would lack rows, and nothing else
 //! would notice.
 //!
-//! The *rules* are the settings that decide which rows are copied, and to which tables. The copy
-//! has stored them in the target, together with its chunks. `is_replicating` means that its first
-//! round has ended.
+//! The copy has stored its task rules in the target, together with its chunks. `is_replicating`
+//! means that its first round has ended.
 
 use std::collections::BTreeSet;
 

@@ -2,8 +2,7 @@
 //!
 //! The commands store settings in the target, which each source's validator polls. Mode `once`
 //! compares all tables with the target once, `fast` compares changed rows, and `full` compares
-//! changed rows and repeats passes. The *budget* is the share of time during which the validator
-//! may work.
+//! changed rows and repeats passes.
 
 use std::collections::BTreeMap;
 

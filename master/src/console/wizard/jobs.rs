@@ -1,9 +1,8 @@
 //! The work with servers that the web console's wizard for a new migration starts: the steps of
 //! `dmctl migrate`. Only the start changes the cluster, through its API.
 //!
-//! The *draft* is what the user has entered, and the *catalog* lists the sources' tables to choose
-//! from. The *preflight* is the check of `dmctl migrate` that precedes the precheck. `Intent` here
-//! says whether a migration resumes or starts over; it is not the intent of a DDL.
+//! The *preflight* is the check of `dmctl migrate` that precedes the precheck. `Intent` here says
+//! whether a migration resumes or starts over; it is not the intent of a DDL.
 
 use dm_config::{SourceConfig, SubtaskConfig, TaskConfig, secret};
 use dm_migration::{

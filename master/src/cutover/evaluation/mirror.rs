@@ -1,6 +1,5 @@
-//! The checklist's item Mirror. In a *mirror* (`dmctl mirror`), dm-proxy tries the application's
-//! statements in the target. The verdict of a task's last mirror is stored in the Raft log, so that
-//! a statement which the target has refused still blocks the cutover after a change of leader.
+//! The checklist's item Mirror. The verdict of a task's last mirror is stored in the Raft log, so
+//! that a statement which the target has refused still blocks the cutover after a change of leader.
 
 use dm_cutover::Migration;
 use dm_cutover_machine::checklist::Item;

@@ -1,7 +1,7 @@
 //! The items of the checklist that concern one target. Only a rollback to several former sources
 //! has more than one.
 //!
-//! A rollback is evaluated as a cutover of the *opposite* task, so its *target* is a former source.
+//! A rollback is evaluated as a cutover of the opposite task, so its target is a former source.
 //! `Migration` is the subject of the cutover; its `locate` and `located` mark findings and errors
 //! with the former source that they are about. A *restriction* is one part of a write block, such
 //! as a locked account or `read_only`.

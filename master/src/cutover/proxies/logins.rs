@@ -1,6 +1,6 @@
 //! Decides which `mysql_native_password` hashes a proxy gets.
 //!
-//! A proxy must repeat each client's login on the other side of a cutover. A *login* here is the
+//! A proxy must repeat each client's login on the other side of a cutover. A login here is the
 //! nonce and the client's answer from one handshake. With a hash and one login, a proxy can log in
 //! as that account. It gets the hash only for a login that it shows, so it cannot obtain an account
 //! that has never used it. Verifying a login also confirms a guessed password. So only the leader

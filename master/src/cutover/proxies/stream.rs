@@ -1,6 +1,6 @@
 //! The leader's end of one proxy's gRPC stream. It sends the directive whenever the Raft log
-//! changes it, relays the leader's *questions*, such as a survey, and records the reports. The end
-//! of a stream changes nothing in the replicated state: the proxy may still be forwarding.
+//! changes it, relays the leader's questions, such as a survey, and records the reports. The end of
+//! a stream changes nothing in the replicated state: the proxy may still be forwarding.
 
 use std::{collections::BTreeMap, time::Duration};
 

@@ -1,7 +1,7 @@
 //! The request of `dmctl prepare`, which creates the application's accounts, views and routines in
 //! the target before a cutover, and can change its settings. After a cutover it prepares the former
-//! source for a rollback, and that server is the *target* here. With several former sources, each
-//! is a *part*.
+//! source for a rollback, and that server is the target here. With several former sources, each is
+//! a part.
 //!
 //! The request's passwords are in no proposal and no audit record, so they reach no disk.
 

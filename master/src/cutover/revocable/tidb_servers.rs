@@ -7,9 +7,6 @@
 //! While the cutover is in force, the leader therefore keeps a list of its own, the
 //! [`KnownServers`]. A rollback stores those that are absent, and every later leader watches for
 //! their return, to end their sessions and report their writes.
-//!
-//! A *record* is a cutover or rollback in the replicated state. Its *files* are named texts in that
-//! record, not files on disk.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 

@@ -1,8 +1,6 @@
-//! The requests of `dmctl mirror`, and the leader's part of a mirror. In a *mirror*, the task's
-//! proxies try the application's live statements in the target, and measure errors and latencies.
-//! The leader repeats an *order*, the message that starts, continues or ends the mirror, and
-//! collects the measurements from the answers. A proxy that gets no more orders ends its mirror by
-//! itself.
+//! The requests of `dmctl mirror`, and the leader's part of a mirror. The leader repeats an
+//! *order*, the message that starts, continues or ends the mirror, and collects the measurements
+//! from the answers. A proxy that gets no more orders ends its mirror by itself.
 //!
 //! Each answer has the proxy's totals since the mirror began, so a lost message loses no
 //! measurement. The report contains values of the application, and therefore stays in the leader's

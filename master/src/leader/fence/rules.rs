@@ -1,12 +1,10 @@
-//! Stores the rules of a submitted file in the target (`internals/control-plane.md`, C8).
+//! Stores the task rules of a submitted file in the target (`internals/control-plane.md`, C8).
 //!
 //! A worker does the same at its takeover, but a paused subtask may have none before the masters
 //! are restored. A failure here never fails the command.
 //!
-//! *Rules* are the settings of a task or source file that decide which rows are written and where,
-//! such as filters and routes. The target stores them with the time of their submission, so that
-//! masters which were restored from an older backup cannot run a task with rules that the user has
-//! replaced since.
+//! The target stores them with the time of their submission, so that masters which were restored
+//! from an older backup cannot run a task with rules that the user has replaced since.
 
 use std::time::Duration;
 

@@ -1,9 +1,7 @@
 //! The leader's duty to find missing routes before a command needs them: every master logs in to
 //! each distinct server of the tasks that are not paused, however many tasks use it.
 //!
-//! A *route* here is the network path from a master to a database server. It is *missing* if that
-//! master cannot reach a server to which another one logs in. The result appears in the masters'
-//! health, and influences the choice of a successor.
+//! The result appears in the masters' health, and influences the choice of a successor.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

@@ -4,7 +4,7 @@
 //! Unlike a restore, that keeps the incarnation. The masters would issue epochs and revisions for
 //! the second time, and the worker would ignore them as outdated.
 //!
-//! The hello lists what the worker *holds*: the revision of its last assignments, and its subtasks
+//! The hello lists what the worker holds: the revision of its last assignments, and its subtasks
 //! with their epochs. Revisions are Raft log indexes, and an epoch is an incarnation with such an
 //! index, so none may be newer than what the leader has applied.
 

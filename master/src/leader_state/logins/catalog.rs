@@ -1,9 +1,8 @@
 //! Finds the distinct servers and accounts in the stored source and task files. It parses each text
 //! once. A text that does not parse names no server; its subtask reports the error.
 //!
-//! The leader needs them for *probes*: test logins by which workers show that they reach the
-//! servers of a source. A `Server` is a hash of an address with its account and password. Its
-//! *login* is these connection settings, which a probe carries.
+//! The leader needs them for the workers' probes. A `Server` is a hash of an address with its
+//! account and password. Its login is these connection settings, which a probe carries.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -5,9 +5,8 @@
 //! the epoch of this entry. Subtasks of one entry share the number, which does no harm: epochs are
 //! compared only within a subtask.
 //!
-//! A planned move takes three commands. `BeginMove` asks the owner to *drain*: to finish the
-//! transactions in flight and stop. `Release` records that it has, and `Assign` names the new
-//! owner.
+//! A planned move takes three commands. `BeginMove` asks the owner to drain. `Release` records that
+//! it has, and `Assign` names the new owner.
 //!
 //! If a subtask is taken from its owner without a `Release`, that owner may still be writing. Its
 //! epoch is then kept in `Subtask::unfenced` until a later epoch is known to be in the target.

@@ -1,13 +1,13 @@
 //! The commands that begin, advance and delete cutovers. `dm_cutover_machine` has the rules of a
 //! single cutover; this module keeps the two directions of a migration from interfering.
 //!
-//! A task replicates from its source to its target, and its *reverse task* replicates back after
-//! the cutover. Each is the other's *opposite*, and each has at most one cutover record. A rollback
-//! is stored as a cutover of the reverse task. A cutover is:
+//! A task replicates from its source to its target, and its reverse task replicates back after the
+//! cutover. Each is the other's opposite, and each has at most one cutover record. A rollback is
+//! stored as a cutover of the reverse task. A cutover is:
 //!
-//! - *committed* if it has passed its commit point and was not taken back;
-//! - *in force* if it is committed, and no later cutover of the opposite task is;
-//! - *settled* if it will change nothing any more, unless an operator asks for it.
+//! - committed if it has passed its commit point and was not taken back;
+//! - in force if it is committed, and no later cutover of the opposite task is;
+//! - settled if it will change nothing any more, unless an operator asks for it.
 
 use std::sync::Arc;
 

@@ -1,6 +1,5 @@
 //! The commands that set the cluster's identity, version and incarnation, and that maintain the
-//! *address book*: the list of masters in the replicated state, which is separate from Raft's
-//! membership. A master's *store* is its Raft data on disk, identified by a random UUID.
+//! address book.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -1,7 +1,7 @@
 //! The commands that attach and detach dm-proxy processes, and the updates of their `Route` during
 //! a cutover (ADR 81).
 //!
-//! A *route* here is not a table route. It records the two servers of a task, the attached proxies,
+//! A route here is not a table route. It records the two servers of a task, the attached proxies,
 //! and the side to which they forward. A task and its reverse task (`opposite`) share one route.
 //! `Side::Source` and `Side::Target` always refer to the original task, so the reverse task
 //! replicates from `Side::Target`.

@@ -1,10 +1,7 @@
-//! What follows from the members' links: how many masters may fail, which links to name, and which
-//! master may succeed the leader.
+//! What follows from the members' links: how many masters may fail, which member links to name, and
+//! which master may succeed the leader.
 //!
-//! A *link* is whether a member can open a new connection to a master. A master *has* the workers
-//! whose links to it work. A change of leader *loses* or *gains* a worker that reaches only the old
-//! or only the new leader. An *evicted* master was forbidden to lead by an operator. A `u64` is a
-//! Raft node id.
+//! A master *has* the workers whose links to it work. A `u64` is a Raft node id.
 
 use std::collections::{BTreeMap, BTreeSet};
 

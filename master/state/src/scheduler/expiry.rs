@@ -4,9 +4,9 @@
 //! subtasks. Ending it too late stalls the subtasks of a dead worker for that time. So the limit
 //! depends on the evidence (step F in `internals/control-plane.md`).
 //!
-//! A session's *stream* is the gRPC stream that carries its heartbeats. When the stream ends, the
-//! leader *redials*: it connects to the worker's address. A refused connection shows within a
-//! moment that the process is dead. All times are those of the leader's monotonic clock.
+//! When the stream ends, the leader redials: it connects to the worker's address. A refused
+//! connection shows within a moment that the process is dead. All times are those of the leader's
+//! monotonic clock.
 
 use std::fmt;
 

@@ -1,6 +1,6 @@
 //! The scheduler's reasons in words, and why a source is where it is.
 //!
-//! In a *move*, the owner first stops and *releases* the source's subtasks.
+//! In a move, the owner first stops and releases the source's subtasks.
 
 use std::fmt;
 

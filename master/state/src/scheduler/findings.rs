@@ -1,8 +1,5 @@
-//! What the workers' test logins (*probes*) to the sources and targets have shown. `reach.rs`
-//! computes these findings in each *review*; the scheduler and `list-member` read them.
-//!
-//! A worker is *cut off* from a server if its logins fail while another worker proves that the
-//! server is up. A source's *standbys* are the workers that could take it over.
+//! What the workers' probes of the sources and targets have shown. `reach.rs` computes these
+//! findings in each review; the scheduler and `list-member` read them.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,7 @@
 //! Deadlines for the sources that are being moved to another worker.
 //!
-//! The old owner first *drains*: it finishes its transactions and releases the source's subtasks.
-//! After the deadline the move continues without it, which the fence in the target makes safe.
+//! The old owner first drains, and releases the source's subtasks. After the deadline the move
+//! continues without it, which the fence in the target makes safe.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -5,7 +5,7 @@
 //! owner is not planned again.
 //!
 //! The leader proposes each move as a Raft command. A planned move takes two steps: `BeginMove`
-//! asks the owner to stop and *release* the source's subtasks, and `Assign` follows once it has. A
+//! asks the owner to stop and release the source's subtasks, and `Assign` follows once it has. A
 //! `Suspect` worker has missed heartbeats; a `Lost` one has outlived its lease.
 
 use std::{collections::BTreeMap, fmt};

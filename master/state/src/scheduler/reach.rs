@@ -1,9 +1,9 @@
 //! Decides which worker probes which database server, and what follows from the outcomes.
 //!
-//! A *probe* is a complete login. The owner of a source probes its servers often, and some other
-//! workers, its *standbys*, occasionally. A *review* schedules the next probes and derives the
-//! `Findings` from the outcomes so far. All of this is only in the leader's memory. A worker that
-//! never answers, such as one of an older version, is not checked, which changes no placement.
+//! The owner of a source probes its servers often, and its standby workers do so occasionally. A
+//! review schedules the next probes and derives the `Findings` from the outcomes so far. All of
+//! this is only in the leader's memory. A worker that never answers, such as one of an older
+//! version, is not checked, which changes no placement.
 //!
 //! A heartbeat shows that a worker reaches the masters, but not that it reaches its databases. A
 //! failed login counts against the worker only if another worker keeps one connection to the server

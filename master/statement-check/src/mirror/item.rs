@@ -4,8 +4,6 @@
 //! A refused statement blocks the cutover. A slower query only warns, because only the
 //! application's owner knows what is fast enough.
 //!
-//! In a *mirror*, the proxies try the application's live statements in the target. A *refusal* is a
-//! finding about statements that the target has rejected, and a *gap* is a part that was not tried.
 //! A new mirror inherits the refusals of the previous one until it has disproved them, so that a
 //! short mirror cannot make the checklist pass.
 

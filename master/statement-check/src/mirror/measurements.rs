@@ -1,9 +1,7 @@
 //! The last answer of each proxy, and their sum for each digest. A proxy's numbers are untrusted,
 //! so sums saturate.
 //!
-//! The numbers come from a *mirror*, in which the proxies try the application's live statements in
-//! the target, and time them on both servers. The leader records the answers here to build its
-//! report.
+//! The leader records the proxies' answers here to build its report.
 
 use std::collections::BTreeMap;
 

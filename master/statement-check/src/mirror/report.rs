@@ -1,10 +1,7 @@
 //! Turns the proxies' measurements into findings, gaps and the ranking. Only the `statements` of a
 //! group, and the names and plans of a digest, may contain values.
 //!
-//! The measurements come from a *mirror*, in which the proxies try the application's live
-//! statements in the target. A *finding* is a refused or slower statement, and a *gap* is a part
-//! that was not tried or not measured. A *group* is all calls with the same finding or gap. The
-//! *ranking* lists the digests by the time that the target adds.
+//! The *ranking* lists the digests by the time that the target adds.
 
 use std::collections::{BTreeMap, BTreeSet};
 

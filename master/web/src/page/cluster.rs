@@ -1,6 +1,4 @@
 //! Masters, workers, proxies, and which worker runs each source.
-//!
-//! A source's *standby* is another worker that could take it over.
 
 use dm_model::{
     command,

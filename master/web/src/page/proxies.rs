@@ -1,6 +1,6 @@
 //! The card of dm-proxy processes, on the Cluster page and on a task's Cutover tab.
 //!
-//! The console says *pause* for a hold. A proxy is *contradicted* if it does not obey masters that
+//! The console says *pause* for a hold. A proxy is contradicted if it does not obey masters that
 //! were restored from a backup, because they may lack a cutover.
 
 use dm_model::human::{UNKNOWN, plural};

@@ -10,8 +10,7 @@
 //! savepoint and a round trip for each row. `tests/cases/proxy_sessions/state/capabilities.rs`
 //! moves sessions with such capabilities.
 //!
-//! A session *moves* when a cutover continues it on the other server. `active` is the server that
-//! the clients use now.
+//! `active` is the server that the clients use now.
 
 use std::fmt;
 

@@ -1,10 +1,9 @@
 //! The proxy's own queries on the connection that the client uses. The client must not notice them.
 //!
-//! A *capture* reads the session's state, so that a cutover can restore it on the other server (ADR
-//! 83). A *prelude* runs before a client's command: it begins a moved transaction again, saves
-//! settings that the command would change, or prepares a statement with saved values of
-//! `ROW_COUNT()` and the like. To *check* means here to ask the server whether the session still
-//! has a *resource*: a temporary table or a lock.
+//! A capture lets a cutover restore the session's state on the other server (ADR 83). A prelude
+//! runs before a client's command: it begins a moved transaction again, saves settings that the
+//! command would change, or prepares a statement with saved values of `ROW_COUNT()` and the like. A
+//! resource check asks the server whether the session still has a temporary table or a lock.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

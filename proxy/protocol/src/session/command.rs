@@ -1,11 +1,9 @@
 //! The life of a command: it is examined, dispatched with the server's ids, and concluded by its
 //! response.
 //!
-//! The proxy buffers the beginning of a command, its *head*; the *tail* of a longer one streams
-//! through. The client knows prepared statements and connections by ids that the proxy has given
-//! it, so that they stay valid when the session moves to the other server. A *prelude* consists of
-//! the proxy's own queries between `examine` and `dispatch`. *Diagnostics* are `ROW_COUNT()`,
-//! `FOUND_ROWS()` and the warnings, which such queries overwrite.
+//! The client knows prepared statements and connections by ids that the proxy has given it, so that
+//! they stay valid when the session moves to the other server. *Diagnostics* are `ROW_COUNT()`,
+//! `FOUND_ROWS()` and the warnings, which the queries of a prelude overwrite.
 
 use std::mem;
 use std::sync::Arc;

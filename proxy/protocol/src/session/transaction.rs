@@ -2,7 +2,7 @@
 //! server.
 //!
 //! Both follow from the status flags of the server's responses and from the scanned SQL. A
-//! transaction that has neither written nor locked is *idle*, and need not pin its session.
+//! transaction that has neither written nor locked is idle, and need not pin its session.
 
 use crate::Pin;
 use crate::response::{Outcome, status};

@@ -2,9 +2,8 @@
 //! `COM_CHANGE_USER`. Every step has a time limit. A login that is cancelled instead counts towards
 //! the server's `max_connect_errors` (MySQL manual, "The host_cache Table").
 //!
-//! A *proof* is a plugin's nonce with the client's answer to it. A *secret* is the password, or a
-//! hash of it, with which the proxy can answer the other server's nonce. A *feature* is a protocol
-//! capability that clients are not offered if one of the servers lacks it.
+//! A proof is a plugin's nonce with the client's answer to it. A *feature* is a protocol capability
+//! that clients are not offered if one of the servers lacks it.
 
 use std::{
     fmt,

@@ -2,8 +2,8 @@
 //! has sent one. The proxy takes part only in `caching_sha2_password`, whose full authentication
 //! gives it the password.
 //!
-//! The proxy needs that password, or *secret*, to log the session in to the other server. So even
-//! if the server accepts the fast path from its cache, the proxy asks the client for a full
+//! The proxy needs that password, or secret, to log the session in to the other server. So even if
+//! the server accepts the fast path from its cache, the proxy asks the client for a full
 //! authentication, unless the *keyring*, its collection of secrets, already has the right one.
 
 use dm_proxy_protocol::handshake::{

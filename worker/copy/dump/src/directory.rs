@@ -1,10 +1,10 @@
 //! The protocol that keeps a dump's directory consistent (ADR 0061).
 //!
-//! An *attempt* reads one snapshot of the source and *stages* its files in the subfolder
-//! `.dm-dump`, under names of its own. A *journal* of numbered records, each of which can be
-//! created only once, orders the attempts. The attempt that created record N commits by creating
-//! record N+1, and a successor aborts it by creating that record first. Only committed files are
-//! *published* under their final names. That step is idempotent, so any worker may repeat it.
+//! An attempt reads one snapshot of the source and stages its files in the subfolder `.dm-dump`,
+//! under names of its own. A *journal* of numbered records, each of which can be created only once,
+//! orders the attempts. The attempt that created record N commits by creating record N+1, and a
+//! successor aborts it by creating that record first. Only committed files are *published* under
+//! their final names. That step is idempotent, so any worker may repeat it.
 //!
 //! A late write of a former owner therefore reaches only its own staged files. No other files are
 //! ever deleted.

@@ -2,8 +2,7 @@
 //! direct copy reads them from a source: strings in UTF-8, TIMESTAMP in UTC, and ENUM and SET as
 //! numbers.
 //!
-//! The *direct copy* is the full copy that reads a source instead of a dump. With the same form,
-//! both share the code that writes the rows.
+//! With the same form, a load and the direct copy share the code that writes the rows.
 
 use std::{borrow::Cow, collections::BTreeMap, ops::Range};
 

@@ -1,8 +1,7 @@
 //! Determines from the file names in a folder what each file contains.
 //!
-//! A *prefix* is the `database` or `database.table` part of a name. Tools escape or replace unusual
-//! names there, so prefixes only link files to each other; the real names come from the CREATE
-//! statements.
+//! Tools escape or replace unusual names in a file's prefix, so prefixes only link files to each
+//! other; the real names come from the CREATE statements.
 //!
 //! For example, `shop-schema-create.sql` has the prefix `shop`, and both `shop.orders-schema.sql`
 //! and the data file `shop.orders.00001.sql` have the prefix `shop.orders`.

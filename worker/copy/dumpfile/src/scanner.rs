@@ -2,8 +2,7 @@
 //! row of the included tables, and splits these rows into segments.
 //!
 //! It runs before the load writes anything, so that a damaged dump is refused as a whole. A `Run`
-//! here is a series of rows with the same table and columns. A *channel* is a replication channel
-//! of a dumped replica, whose position is in its primary's binlog.
+//! here is a series of rows with the same table and columns.
 
 mod definition;
 

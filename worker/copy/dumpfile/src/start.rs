@@ -5,10 +5,10 @@
 //! servers of a topology usually have the same file names. If the start is unclear, the task's
 //! `meta` chooses, and without it the dump is refused.
 //!
-//! A dump records the dumped server's *own* position and, if that was a replica, one for each
-//! replication *channel*, in the binlog of that channel's primary. `replicated` is the GTID set
-//! that it records with the channels. `Evidence` is what the source shows now; its *boundaries* are
-//! the dump's positions that lie between two transactions of the source's binlog.
+//! A dump records the dumped server's own position and, if that was a replica, one for each
+//! replication channel, in the binlog of that channel's primary. `replicated` is the GTID set that
+//! it records with the channels. `Evidence` is what the source shows now; its *boundaries* are the
+//! dump's positions that lie between two transactions of the source's binlog.
 
 mod evidence;
 mod gtids;

@@ -1,13 +1,11 @@
-//! Which rows of an unfinished table the target holds: those whose chunk key lies in its *covered
-//! ranges*. Replication applies a row image only if its key is covered, because the copy reads the
+//! Which rows of an unfinished table the target holds: those whose chunk key lies in its covered
+//! ranges. Replication applies a row image only if its key is covered, because the copy reads the
 //! other rows later (ADR 84).
 //!
 //! A [`Locator`] places the key of a binlog row in the ranges, with the same result as the SELECT
 //! of a chunk.
 //!
-//! The *chunk key* is the unique key by which the table is split into chunks, usually its primary
-//! key. Replication asks [`keeps_coverage`] whether the ranges are still valid after an ALTER
-//! TABLE.
+//! Replication asks [`keeps_coverage`] whether the ranges are still valid after an ALTER TABLE.
 
 mod locator;
 

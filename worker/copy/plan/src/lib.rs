@@ -1,9 +1,9 @@
 //! The logic of the full copy: splits each table into [`Chunk`]s, builds the SQL that copies them,
 //! and determines which binlog changes a partially copied table needs.
 //!
-//! The crate does no I/O: it returns statements and takes their results. A table's *plan* is its
-//! list of chunks, and its [`ChunkKey`] is the unique key whose ranges they are, usually the
-//! primary key.
+//! The crate does no I/O: it returns statements and takes their results. A table's plan is its list
+//! of chunks, and its [`ChunkKey`] is the unique key whose ranges they are, usually the primary
+//! key.
 //!
 //! Chunks are `(lower, upper]`. The first has no lower bound, the last no upper one, so every
 //! possible key is in exactly one chunk. A chunk can be cut in two at any of its keys until its

@@ -3,8 +3,8 @@
 //! Every batch is first sent as a plain INSERT, so no row is replaced or ignored without passing
 //! through here. `dm_copy_plan::duplicates` has the rules.
 //!
-//! The *verb* for the retry is REPLACE or INSERT IGNORE. The existing row may be an outdated one
-//! from an interrupted copy, or belong to another shard, which REPLACE would lose.
+//! The verb for the retry is REPLACE or INSERT IGNORE. The existing row may be an outdated one from
+//! an interrupted copy, or belong to another shard, which REPLACE would lose.
 
 use std::collections::BTreeMap;
 

@@ -2,7 +2,7 @@
 //! file, and resumes by skipping the rows that its checkpoint counts.
 //!
 //! Each applier runs `SegmentQueue::load`, and parses a segment while it writes the earlier batches
-//! of that segment. The *direct copy* is the full copy that reads a source.
+//! of that segment.
 
 use std::{collections::VecDeque, sync::Arc};
 

@@ -5,9 +5,9 @@
 //! remain planned. If the target refuses the transaction, its chunks are written one by one, which
 //! handles duplicates and names the table.
 //!
-//! Each [pair](super::pair) passes all its chunks through its [`SmallChunks`]. A chunk is *small*
-//! if it fits into one batch of less than [`FULL_BYTES`]. Such a chunk is *held* in memory until
-//! enough others have joined it.
+//! Each [pair](super::pair) passes all its chunks through its [`SmallChunks`]. A chunk is small if
+//! it fits into one batch of less than [`FULL_BYTES`]. Such a chunk is held in memory until enough
+//! others have joined it.
 
 use std::time::Duration;
 

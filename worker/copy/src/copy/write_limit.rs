@@ -2,7 +2,7 @@
 //! number (internals/table-copy.md, "Readers and writers").
 //!
 //! The controller, [`Concurrency`], is the one that chooses the number of replication's appliers.
-//! In a *trial*, it changes the limit, and keeps the change if the throughput justifies it.
+//! In a trial, it changes the limit, and keeps the change if the throughput justifies it.
 //!
 //! The limit applies twice. A pair above it begins no chunk, so it needs neither memory nor a
 //! connection. And each transaction waits for a [`WritePermit`], so that a lower limit takes effect

@@ -1,9 +1,8 @@
 //! Reads the chunks of a dump on several connections and stages their files. Each connection holds
 //! one file in memory.
 //!
-//! To *stage* a file is to write it under a temporary name, until the whole dump commits. A table
-//! with an integer key is split in advance; a large one with another key has a `Splitter`, which
-//! cuts one chunk at a time. `Pages` yields the SELECTs that read a chunk.
+//! A table with an integer key is split in advance; a large one with another key has a `Splitter`,
+//! which cuts one chunk at a time. `Pages` yields the SELECTs that read a chunk.
 
 use std::{
     collections::{BTreeMap, VecDeque},

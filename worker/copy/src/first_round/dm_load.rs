@@ -5,9 +5,7 @@
 //! while that record exists, no copy starts on top of their rows. After a crash, the next worker
 //! repeats both steps.
 //!
-//! The *original DM* is the Go implementation from which this tool takes a task over; a *load* is
-//! its import of a full dump. The *handover* is a record in the target that lists the tables to
-//! empty.
+//! The handover lists the tables to empty.
 
 use std::collections::BTreeSet;
 

@@ -6,7 +6,7 @@
 //!
 //! A table is recorded in `dm_deferred_index` before its indexes are dropped, and the row is
 //! deleted after they are built. The row belongs to the target table, not to the task. So a subtask
-//! *claims* the rows of the tables that it copies, even if another task has written them.
+//! claims the rows of the tables that it copies, even if another task has written them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

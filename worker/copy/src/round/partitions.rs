@@ -1,7 +1,7 @@
 //! Copies a partition again after an EXCHANGE PARTITION, without restarting its table
 //! (exactly-once.md rule 13).
 //!
-//! When replication applies the EXCHANGE, it stores a *marker*: a row of `dm_snapshot_chunk` that
+//! When replication applies the EXCHANGE, it stores a marker: a row of `dm_snapshot_chunk` that
 //! names the partition. The next round first empties the partition in the target. Then one
 //! transaction replaces the marker by a plan that reads the partition within the covered ranges.
 //! After a crash before that transaction, the partition is emptied again.

@@ -6,8 +6,6 @@
 //! `DELETE FROM child WHERE parent_id IN (1)`. This module finds the tables that a change can
 //! reach; a [`Walk`] finds and changes their rows. The statements are built from the source's
 //! foreign keys, so the target does not need to have them. internals/batches.md has the rules.
-//!
-//! An *action* is the DELETE or UPDATE that a cascade passes down.
 
 mod cursor;
 mod effects;

@@ -1,4 +1,4 @@
-//! Computes a row's *conflict keys*: a 64-bit hash for each unique key of the target. Changes that
+//! Computes a row's conflict keys: a 64-bit hash for each unique key of the target. Changes that
 //! share a hash must be applied in order. Hashes depend only on names and values, so they are the
 //! same in every process.
 //!

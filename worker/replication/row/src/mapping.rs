@@ -1,5 +1,5 @@
-//! A *mapping* describes how a source table's rows are written to its target table: which columns
-//! are written, how each value is rendered, which key identifies a row in WHERE, and which changes
+//! A mapping describes how a source table's rows are written to its target table: which columns are
+//! written, how each value is rendered, which key identifies a row in WHERE, and which changes
 //! conflict. It is compiled once per pair of table definitions and used for every row.
 //!
 //! The *written columns* are those that DM's statements name: the source's columns that the target

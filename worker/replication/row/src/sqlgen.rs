@@ -8,7 +8,7 @@
 //! 1. `stages` divides them into groups, so that many parent rows can share the replay of a
 //!    cascade. `children` adds the statements for that replay.
 //! 2. `keyless` takes out the tables whose rows have no usable key, for `scan`.
-//! 3. `compact` combines the changes of one row into one *operation*.
+//! 3. `compact` combines the changes of one row into one operation.
 //! 4. `group` decides which operations share a statement, and `locality` orders the statements.
 //! 5. `text` and `case` write the SQL.
 //!

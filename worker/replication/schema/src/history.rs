@@ -14,7 +14,7 @@
 //! It would silently give wrong values if two columns of one type have changed places, or if an
 //! ENUM has a new first member.
 //!
-//! A *candidate* here is a possible definition at the position, not a new shard. `then` is such a
+//! A candidate here is a possible definition at the position, not a new shard. `then` is such a
 //! candidate, `now` is the source's current definition, and `known` is all the evidence
 //! (`TableFacts`).
 

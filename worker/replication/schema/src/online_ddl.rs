@@ -1,11 +1,11 @@
 //! Turns the statements of gh-ost, pt-online-schema-change and similar tools into ordinary DDL on
 //! the real table.
 //!
-//! A tool creates a *ghost* table, alters it, copies the rows into it, and *swaps* it with the
-//! *real* table: `RENAME TABLE t TO _t_del, _t_gho TO t`. Rows of *tool tables* (here `_t_gho` and
-//! `_t_del`) are never replicated. The DDL on the ghost is saved, and applied to the real table at
-//! the swap. The swap may take two statements, so the target keeps a renamed or dropped real table
-//! until it is clear whether a ghost replaces it.
+//! A tool creates a ghost table, alters it, copies the rows into it, and swaps it with the real
+//! table: `RENAME TABLE t TO _t_del, _t_gho TO t`. Rows of tool tables (here `_t_gho` and `_t_del`)
+//! are never replicated. The DDL on the ghost is saved, and applied to the real table at the swap.
+//! The swap may take two statements, so the target keeps a renamed or dropped real table until it
+//! is clear whether a ghost replaces it.
 //!
 //! A [`Rewriter`] handles one statement and has no side effects. docs/reference/online-ddl.md lists
 //! the cases.

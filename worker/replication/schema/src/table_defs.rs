@@ -2,7 +2,7 @@
 //! read.
 //!
 //! A definition is loaded from `dm_table_structure`, or results from applying DDL, one piece at a
-//! time. An unknown definition is requested from the source and derived from its *answer*: the
+//! time. An unknown definition is requested from the source and derived from its answer: the
 //! current definition and the DDL logged since the position being read. Each new definition is
 //! stored with the next transaction of any applier, so that the subtask's next owner can decode the
 //! same rows.

@@ -6,9 +6,9 @@
 //!
 //! Each decision assumes that the attempt is certainly not committed (exactly-once.md rule 3).
 //!
-//! The applier begins with [`Attempt::first`], and calls [`Attempt::after`] at each failure. A
-//! *scan* is a group of statements with which several rows of a table without a usable key are
-//! changed at once. internals/batches.md, "When a batch fails", lists the decisions.
+//! The applier begins with [`Attempt::first`], and calls [`Attempt::after`] at each failure. A scan
+//! is a group of statements with which several rows of a table without a usable key are changed at
+//! once. internals/batches.md, "When a batch fails", lists the decisions.
 
 use std::time::Duration;
 

@@ -1,15 +1,15 @@
 //! The dependency graph of the transactions that are read and not committed yet. It determines
 //! which of them several appliers may commit in parallel.
 //!
-//! A transaction waits for its *predecessors*, which it gets in two ways:
+//! A transaction waits for its predecessors, which it gets in two ways:
 //!
-//! - By *key*: a hash of a unique key value that the transaction writes or removes. It waits for
-//!   the last earlier transaction with the same key. If two values have the same hash, their
+//! - By key: a hash of a unique key value that the transaction writes or removes. It waits for the
+//!   last earlier transaction with the same key. If two values have the same hash, their
 //!   transactions wait for each other unnecessarily, which only costs parallelism.
 //! - By [`Resource`], such as a table. This works like a metadata lock: row changes share a table,
 //!   whereas a DDL waits for all earlier users, and all later ones wait for the DDL.
 //!
-//! A transaction is *ready* when all its predecessors are acknowledged, and not only sent
+//! A transaction is ready when all its predecessors are acknowledged, and not only sent
 //! (exactly-once.md rule 8).
 //!
 //! The committer calls `add` in binlog order, takes ready transactions, and calls `commit` when the

@@ -1,8 +1,6 @@
 //! Decides which suspended tables start a catch-up stream together, and which have to wait.
 //!
-//! A *row* is a suspended table's entry in `dm_table_stream`. A schema (a database) has one too
-//! while its DDL waits. A table's *partners* are the tables that must resume in the same stream,
-//! because a foreign key or a DDL connects them, or that it waits for.
+//! A schema (a database) has a table row too while its DDL waits.
 
 use std::{
     cell::LazyCell,

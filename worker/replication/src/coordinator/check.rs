@@ -9,10 +9,6 @@
 //! (internals/shard-merge.md).
 //!
 //! A table is compared only while the main stream applies it.
-//!
-//! A *check* is a table's pending comparison, stored as a row of `dm_table_check`. A *repair* here
-//! makes the target's rows equal to the source's: by a copy for a table with its own target, and
-//! row by row for a shard.
 
 use std::{collections::BTreeSet, time::Duration};
 

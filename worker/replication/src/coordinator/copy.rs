@@ -1,12 +1,11 @@
 //! Tracks attempts to copy individual tables while replication continues. Before a shard is copied,
-//! it must *join* its merged table: the shard-DDL lock has to accept its definition.
+//! it must join its merged table: the shard-DDL lock has to accept its definition.
 //!
 //! Attempts and join states are not persisted. A new owner of the subtask reports such a shard as
 //! `NeedsCopy`, and restarts its copy.
 //!
 //! A shard asks to join by reporting a DDL without statements to the lock, whose verdict `Skip`
-//! accepts the definition. A *row* that is written or returned here is a table's entry in
-//! `dm_table_stream`. A *repair* is a copy of a table that differed from its source after a DDL.
+//! accepts the definition.
 
 mod planner;
 

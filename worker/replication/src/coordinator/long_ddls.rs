@@ -5,8 +5,6 @@
 //! is not persisted: the next owner gives them a catch-up stream, which adopts the running DDL, and
 //! then suspends them again. A mistake here can therefore delay a table, but never lets its rows
 //! overtake the DDL.
-//!
-//! To *adopt* a DDL is to wait for the running statement instead of sending it again.
 
 use std::{collections::BTreeSet, time::Duration};
 

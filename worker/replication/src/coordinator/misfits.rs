@@ -3,7 +3,7 @@
 //!
 //! Sources open their first read views at different times. If a column is renamed in between, the
 //! merged table has only one of its names, and no lock can change that before all sources
-//! replicate. Such a *misfit* has no rows in the target, so it can join like a new shard.
+//! replicate. Such a misfit has no rows in the target, so it can join like a new shard.
 
 use std::collections::{BTreeMap, BTreeSet};
 

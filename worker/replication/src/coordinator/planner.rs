@@ -5,9 +5,6 @@
 //! The caller repeatedly reads the servers into an [`Inspection`], and executes the [`Action`]s.
 //! Nothing here is stored: a new owner of the subtask only waits a little longer. A timer may delay
 //! an action, but never decides whether rows stay.
-//!
-//! A *candidate* is a shard without rows in the target, which waits for its copy. A *member* is
-//! replicated. To *rejoin* is to give up one's rows to the sweep, and to become a candidate.
 
 mod candidates;
 mod inspection;

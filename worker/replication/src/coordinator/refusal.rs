@@ -7,8 +7,7 @@
 //! For a shard of a merged table, a duplicate key is retried for a while, and another rejected row
 //! first restarts the stream.
 //!
-//! A row or DDL is *refused* if the target rejects it, or DM cannot translate it. A table's
-//! *partners* are the tables that it waits for, or that must resume in the same stream.
+//! A row or DDL is refused if the target rejects it, or DM cannot translate it.
 
 use std::time::Duration;
 

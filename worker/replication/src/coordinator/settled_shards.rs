@@ -2,9 +2,8 @@
 //! (internals/shard-lock.md, "Converging").
 //!
 //! The result goes into the worker's survey, from which the lock chooses the shards to copy again.
-//! A shard is *settled* if its state is not about to change: the main stream applies it, or it
-//! waits for the lock, a key or an operator. To *rejoin* is to have the sweep delete a shard's
-//! rows, and to copy it like a new shard.
+//! A shard is settled if its state is not about to change: the main stream applies it, or it waits
+//! for the lock, a key or an operator.
 
 use std::collections::{BTreeMap, BTreeSet};
 

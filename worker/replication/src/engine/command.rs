@@ -1,6 +1,4 @@
-//! The I/O that the engine requests from its driver. The *engine* is the state machine that turns
-//! one stream's binlog events into batches and DDL; the *driver* is the code that runs it and has
-//! the connections.
+//! The I/O that the engine requests from its driver.
 //!
 //! The driver executes commands in the order in which it polls them, and answers with an `Input`.
 //! Commands for different appliers run in parallel.

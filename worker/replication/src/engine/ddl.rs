@@ -14,9 +14,7 @@
 //! plan drops. A statement that no rule covers stops the run with an error that says what an
 //! operator can do.
 //!
-//! The *committer* is the part of the engine that orders the resulting work and gives it to the
-//! appliers. A *run* lasts from a start of the stream until it stops. `src_ts` is the event's
-//! timestamp in the source.
+//! `src_ts` is the event's timestamp in the source.
 
 mod assign;
 mod before_copy;

@@ -3,7 +3,7 @@
 //! Each stream has its own engine. A table returns from a catch-up stream to the main stream while
 //! both are paused at the same transaction boundary.
 //!
-//! The coordinator pauses a reader with the input `ReadUntil`, and the reader is *held* once it has
+//! The coordinator pauses a reader with the input `ReadUntil`, and the reader is held once it has
 //! stopped there.
 
 use dm_copy_plan::position::SnapshotPosition;

@@ -1,9 +1,8 @@
 //! Finds the `binlog skip`, `binlog replace` and `binlog inject` commands that apply to a query
 //! event.
 //!
-//! As in DM, such a stored command is called an *operator*. The leader stores them by binlog
-//! position and sends them to every run. The position must be the start of the event or of its
-//! transaction.
+//! The leader stores these operators by binlog position and sends them to every run. The position
+//! must be the start of the event or of its transaction.
 
 use std::collections::BTreeMap;
 

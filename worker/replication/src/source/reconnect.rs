@@ -4,7 +4,7 @@
 //! operator. Receiving events does not count as progress, because every connection starts with
 //! some: the binlog position must advance.
 //!
-//! A *stream* here is one binlog connection.
+//! A stream here is one binlog connection.
 
 use std::time::Duration;
 

@@ -1,5 +1,4 @@
-//! Holds *undecided* XA transactions: those that are prepared, but neither committed nor rolled
-//! back.
+//! Holds undecided XA transactions: those that are prepared, but neither committed nor rolled back.
 //!
 //! At XA PREPARE the events are stored in the target, atomically with the progress, so the binlog
 //! may be purged and any worker can resume. XA COMMIT applies the events at its own binlog position

@@ -4,7 +4,7 @@
 //! No operator has agreed to such a copy. So it is refused if the target table may have rows,
 //! columns or indexes that a new copy would not bring back.
 //!
-//! `AutoCopy` is the stored record of such a copy; the comments call it the copy's *mark*, which is
+//! `AutoCopy` is the stored record of such a copy; the comments call it the copy's mark, which is
 //! unrelated to a shard's mark. `there` is the target's definition, `now` the source's current one,
 //! and `due.stored` the one that was last replicated. An *obstacle* is a reason against the copy,
 //! worded for the error message.

@@ -4,7 +4,7 @@
 //!
 //! Such a copy follows a DDL like `RENAME TABLE tmp_prices TO prices`, where the task excludes
 //! `tmp_prices`. `before` is the source's definition that was last replicated, `now` its current
-//! one, and `there` the target's. *Checks* are CHECK constraints.
+//! one, and `there` the target's. Checks are CHECK constraints.
 
 use dm_ddl::table::{Checks, Column, DataType, IndexKind, Table};
 use dm_model::TableName;

@@ -4,9 +4,8 @@
 //! Entries are kept until a DDL invalidates them. The catalog does no I/O: the caller fetches
 //! missing definitions.
 //!
-//! A *mapping* converts the rows of a source table to the columns of its target table. It is cached
-//! with the table map event that it was checked against. A *resource* is a number for a target
-//! table or schema, by which the committer orders transactions as metadata locks would.
+//! A mapping converts the rows of a source table to the columns of its target table. It is cached
+//! with the table map event that it was checked against.
 
 #![allow(clippy::result_large_err, reason = "an error comes once in a run")]
 

@@ -4,8 +4,8 @@
 //! decides: `CREATE TABLE t` shows that `t` did not exist, a row event that it did. Tables without
 //! events are unchanged. The resulting *list* is stored once, and each later DDL updates it.
 //!
-//! `DROP TABLE IF EXISTS t` proves neither, and yields `MayExist`. A *row* is a table's stored
-//! entry in the target. `Spelling` normalizes the case of table names.
+//! `DROP TABLE IF EXISTS t` proves neither, and yields `MayExist`. `Spelling` normalizes the case
+//! of table names.
 //!
 //! If a DDL depends on a table that may exist, the task stops (error 60038), because one guess
 //! would keep old rows and the other would delete rows. With `shard-mode`, such a table counts as a

@@ -2,11 +2,11 @@
 //! channel. The events come from the relay log if that has the requested location, and otherwise
 //! from the source.
 //!
-//! The receiver is the *driver*, the part of replication that does the I/O. It passes the events to
-//! the *engine*, which does no I/O, and which decodes them and decompresses transactions. If the
-//! stream breaks, the driver calls [`read`] again with the location that the engine names. If the
-//! stream cannot be opened and only an operator can help, for example because the binlog was purged
-//! or a privilege is missing, the subtask stops with the error.
+//! The receiver is the stream's driver. It passes the events to the engine, which decodes them and
+//! decompresses transactions. If the stream breaks, the driver calls [`read`] again with the
+//! location that the engine names. If the stream cannot be opened and only an operator can help,
+//! for example because the binlog was purged or a privilege is missing, the subtask stops with the
+//! error.
 
 use std::{
     sync::{

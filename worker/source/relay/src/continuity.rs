@@ -2,8 +2,7 @@
 //! not prove that: a server uses them again after a reset (`tests/cases/relay/history.rs`).
 //!
 //! A *reset* is `RESET MASTER` or its like. The check runs against `last`, the newest subdirectory
-//! of the relay log; `upstream` is a listing of the source's files. A file's *head* is its first
-//! events, with its creation time and the GTIDs before it.
+//! of the relay log; `upstream` is a listing of the source's files.
 
 use dm_binlog::Decoder;
 use dm_config::db::DbConfig;

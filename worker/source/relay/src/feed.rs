@@ -2,8 +2,7 @@
 //! memory, the store, or the source. It returns to the relay log as soon as that has the position
 //! again.
 //!
-//! The *writer* copies the source's binlog into the *store*, a folder or bucket; the events that it
-//! has not stored yet are the *tail*. Each `Reader` owns one `Feed`.
+//! The writer copies the source's binlog into the relay store. Each `Reader` owns one `Feed`.
 
 use std::sync::Arc;
 

@@ -2,8 +2,8 @@
 //! are where a task resumes from, so the answer also holds for a paused task, and for one that has
 //! never run on this worker.
 //!
-//! The purge keeps every file from the earliest `Need` on. Its *holder* is a description of who
-//! needs the file, for the error message.
+//! The purge keeps every file from the earliest `Need` on. Its holder is a description of who needs
+//! the file, for the error message.
 
 use std::{sync::Arc, time::Duration};
 

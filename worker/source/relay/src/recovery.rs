@@ -1,10 +1,9 @@
-//! Builds the catalog from the store, without changing it.
+//! Builds the catalog from the relay store, without changing it.
 //!
 //! A subdirectory ends after its last intact transaction. What a killed writer has left beyond that
 //! is never read, and the next writer overwrites it.
 //!
-//! It runs before the relay log is read or written. The *catalog* lists the subdirectories and
-//! files in the *store*, the folder or bucket.
+//! It runs before the relay log is read or written.
 
 use std::collections::BTreeMap;
 

@@ -1,9 +1,7 @@
-//! The handle of one source's relay log. A *server* is the `server_uuid` of `ServerFacts`; a
-//! *former* server was the source before a failover.
+//! The handle of one source's relay log. A *server* is the `server_uuid` of `ServerFacts`.
 //!
-//! The *catalog* lists the subdirectories and files in the *store*, the folder or bucket. After a
-//! failover, a subtask first reads what it lacks from the former server's files (`open_former`),
-//! and then continues in those of the current server (`open_after`).
+//! After a failover, a subtask first reads what it lacks from the former server's files
+//! (`open_former`), and then continues in those of the current server (`open_after`).
 
 use std::{sync::Arc, time::Duration};
 

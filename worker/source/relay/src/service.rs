@@ -1,8 +1,8 @@
 //! Keeps a relay log in its desired state: loads it, restarts the writer after errors, purges, and
 //! polls the source.
 //!
-//! The *catalog* is the in-memory list of the stored subdirectories and files. Readers use it, and
-//! wait for the writer while `heard_at` shows that it is connected.
+//! Readers use the relay catalog, and wait for the writer while `heard_at` shows that it is
+//! connected.
 
 use std::{future::pending, sync::Arc, time::Duration};
 

@@ -1,8 +1,6 @@
 //! What the writer, the readers and the purge of one relay log share.
 //!
-//! The *catalog* lists the relay log's subdirectories and binlog files; the writer appends to the
-//! last subdirectory. The *store* is the folder or bucket that holds them. A `Chunk` is a series of
-//! complete events of one file.
+//! A `Chunk` is a series of complete events of one file.
 
 use std::{
     collections::VecDeque,

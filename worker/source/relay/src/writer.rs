@@ -1,12 +1,10 @@
-//! Copies the source's binlog into the store.
+//! Copies the source's binlog into the relay store.
 //!
 //! Received events go to the shared tail, where readers get them at once. They are stored
 //! concurrently, so the latency of the disk or bucket is not part of a task's lag. If the process
 //! dies, its successor fetches them again.
 //!
-//! The *store* is the relay log's folder or bucket. The *tail* is the queue of events that are
-//! received but not stored, in chunks of consecutive events. The catalog lists the subdirectories
-//! and files, including the part that is still in the tail.
+//! The catalog lists the subdirectories and files, including the part that is still in the tail.
 
 mod batching;
 mod start;

@@ -1,4 +1,4 @@
-//! The files of the *peers* of a worker's subtasks: the other sources of their tasks.
+//! The files of the peers of a worker's subtasks.
 //!
 //! Every subtask of a merge needs the configurations of all its peers. A worker with 250 of 1,000
 //! sources would parse and keep 250,000 of them, so its subtasks share each one.

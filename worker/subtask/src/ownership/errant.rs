@@ -1,9 +1,8 @@
 //! The subtask's record of errant GTIDs in memory. Streams add to it, and whoever stores a binlog
 //! position stores the record first, so that a crash loses nothing that is not read again.
 //!
-//! An *errant* GTID belongs to a transaction that a replica has created itself, and that its
-//! primary lacks. The record lets a later start remove such GTIDs from the stored positions, so
-//! that the subtask can switch to the primary.
+//! The record lets a later start remove errant GTIDs from the stored positions, so that the subtask
+//! can switch to the primary.
 
 use dm_fence::errant::Record;
 use dm_model::Location;

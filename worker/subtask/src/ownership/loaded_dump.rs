@@ -3,9 +3,9 @@
 //! The evidence is in the target, so the refusal survives failovers. Only a subtask that has not
 //! run yet accepts the dump.
 //!
-//! The evidence is a *marker*: a row in the meta schema with a FLOAT that has more digits than a
-//! server prints. A logical dump rounds it (`is_rounded`), whereas physical copies and replication
-//! keep it exact. See `load_dumps` in `tests/cases/cluster/ordinary_events.rs`.
+//! The evidence is the dump marker in the meta schema. A logical dump rounds it (`is_rounded`),
+//! whereas physical copies and replication keep it exact. See `load_dumps` in
+//! `tests/cases/cluster/ordinary_events.rs`.
 
 use dm_config::SubtaskConfig;
 use dm_fence::marker::{History, Marker, MarkerVerdict, evaluate};

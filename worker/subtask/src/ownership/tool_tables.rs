@@ -1,5 +1,5 @@
-//! Chooses the subtask's *real tables*: those that it migrates although they have the name of an
-//! online schema change tool's table.
+//! Chooses the subtask's real tables: those that it migrates although they have the name of a tool
+//! table.
 //!
 //! The choice is made before the first row, and stored in the target. It must not change later,
 //! because a table that was left out has missed its changes.

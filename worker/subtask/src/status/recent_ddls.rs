@@ -2,7 +2,7 @@
 //! adds the new ones to the task's timeline, so neither a lost heartbeat nor a leader change loses
 //! one.
 //!
-//! The list also carries two other kinds of timeline events: *translations*, which say how the
+//! The list also carries two other kinds of timeline events: translations, which say how the
 //! target's DDL differs from the source's, and shards that have joined or left.
 
 use std::{collections::VecDeque, sync::Arc};

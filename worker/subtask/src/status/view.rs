@@ -1,8 +1,7 @@
 //! The status of a subtask, as plain data. The full copy (`Load`) and replication (`Sync`), its two
 //! units, update it; `query-status` and `/metrics` are derived from it.
 //!
-//! A *run* lasts from a start or resume of the subtask to its next pause or stop. *Deferred*
-//! indexes are secondary indexes that the full copy builds after a table's rows.
+//! *Deferred* indexes are secondary indexes that the full copy builds after a table's rows.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -8,8 +8,7 @@
 //! For `DELETE FROM customers WHERE id = 1`, the requests may be: read the ids of that customer's
 //! orders, delete these orders, and delete the items with those ids. The applier's connection runs
 //! them as a [`Script`]: it calls `next_statement`, passes the result to `on_row`, and repeats that
-//! until no statement is left. A large result returns to the replay in *pages*, to bound the
-//! memory.
+//! until no statement is left. A large result returns to the replay in pages, to bound the memory.
 //!
 //! If a cascade cannot be replayed safely, as in some merged tables, it is skipped, and its tables
 //! are recorded in `dm_table_check` for a comparison with the source (internals/batches.md,

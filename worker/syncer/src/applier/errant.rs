@@ -1,9 +1,8 @@
 //! Stores the record of errant GTIDs before a job whose low watermark passes one of them.
 //!
-//! An *errant* transaction is one that a replica has created itself, and that its primary lacks.
-//! The *record* lists those that changed no migrated table, and so need not prevent a switch to the
-//! primary. A new owner does not read the binlog below the low watermark again, so it could not
-//! find that out any more (exactly-once.md rule 10).
+//! The record lists the errant transactions that changed no migrated table, and so need not prevent
+//! a switch to the primary. A new owner does not read the binlog below the low watermark again, so
+//! it could not find that out any more (exactly-once.md rule 10).
 
 use super::{ApplierEnd, ApplierJob, ApplierTask, TransactionRetries};
 

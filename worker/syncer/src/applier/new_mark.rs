@@ -1,5 +1,4 @@
-//! Delays the UPDATE with which a renamed shard's rows get their new *mark*: the values of the
-//! extracted columns that identify the shard in its merged table.
+//! Delays the UPDATE with which a renamed shard's rows get their new mark.
 //!
 //! For example, `DROP TABLE orders_1` starts a sweep of the rows that are marked `orders_1`. A
 //! following `RENAME TABLE orders_new TO orders_1` becomes an UPDATE that gives the rows of

@@ -5,7 +5,7 @@
 //! `at row N` of the server's message does not help, because errors about duplicate keys and CHECK
 //! constraints lack it. See MySQL's "Server Error Message Reference".
 //!
-//! A duplicate key can be repaired. A *blocker* is a row in the target that has the key which the
+//! A duplicate key can be repaired. A blocker is a row in the target that has the key which the
 //! refused change needs. The report gives its id for `dmctl validation repair`. Once an operator
 //! has run that command, the next refusal finds the request, and the batch is repeated with a
 //! DELETE of the blocker directly before the refused statement.

@@ -4,8 +4,8 @@
 //!
 //! Replication applies only the changes whose key is in a covered range (exactly-once.md rule 13).
 //! DM compares integers with the bounds of these ranges itself. But whether `'Müller'` sorts before
-//! `'Mz'` depends on the collation, so such a change stays *undecided* until the source has
-//! evaluated the comparison.
+//! `'Mz'` depends on the collation, so such a change stays undecided until the source has evaluated
+//! the comparison.
 
 use std::time::Duration;
 

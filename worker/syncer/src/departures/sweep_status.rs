@@ -1,7 +1,7 @@
 //! Shows the sweeps of this source's departures in its status. Any source may run them, so their
 //! state is read from the target. A failed read leaves the status as it is.
 //!
-//! A sweep is shown as *refused* if DM keeps the rows (`State::Kept`) although the task file or an
+//! A sweep is shown as refused if DM keeps the rows (`State::Kept`) although the task file or an
 //! operator's consent asks to delete them.
 
 use std::{collections::BTreeMap, time::Duration};

@@ -1,9 +1,9 @@
-//! Inspects the merged tables that are *vacated*: shards have left them, and no source has one
-//! now. Such a table may be dropped, and foreign keys to it may belong to its successor.
+//! Inspects the merged tables that are vacated. Such a table may be dropped, and foreign keys to it
+//! may belong to its successor.
 //!
 //! This module only reads. [`Vacancies`] has the rules that follow from the roster.
 //!
-//! The *successor* is the target table that the shards have after a RENAME.
+//! The successor is the target table that the shards have after a RENAME.
 
 use std::collections::BTreeSet;
 

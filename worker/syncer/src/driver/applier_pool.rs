@@ -1,7 +1,6 @@
 //! The applier tasks of one stream. The engine decides when one is opened and which job it gets.
 //!
-//! The *engine* is the stream's logic, without I/O; the *driver* is the task that runs it and owns
-//! this pool. A job is a batch or another order for one applier.
+//! A job is a batch or another order for one applier.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

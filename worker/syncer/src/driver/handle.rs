@@ -1,7 +1,7 @@
 //! The handle that controls a running stream, and the events that the stream reports.
 //!
-//! The stream runs in its own task, around an *engine* that has its logic and does no I/O. The loop
-//! that runs the coordinator holds the handle.
+//! The stream runs in its own task, around its engine. The loop that runs the coordinator holds the
+//! handle.
 
 use std::sync::{
     Arc,

@@ -1,5 +1,5 @@
 //! Answers questions about the source and the target in the background, because a stream's engine
-//! does no I/O itself. The *driver* is the task that runs the engine.
+//! does no I/O itself.
 //!
 //! Each queue has a resolver, a task with its own connections that answers in order, so a long
 //! binlog scan does not delay a query of another kind. A lookup that fails is answered with its

@@ -1,8 +1,7 @@
 //! Finds the tables that an edit of the task has added since its last run, and that its full copy
 //! therefore lacks (ADR 142).
 //!
-//! The *selection* is the stored record of the rules that decide which tables are migrated. A table
-//! is added if the current rules select it, and the stored ones do not.
+//! A table is added if the current rules select it, and the stored ones do not.
 //!
 //! The new selection is stored after the copies of these tables are scheduled, and before a stream
 //! or a copy starts. So after a crash the next owner either finds the same tables again, or their

@@ -1,5 +1,4 @@
-//! Lets a subtask switch between a replica and its primary although the replica has *errant* GTIDs:
-//! transactions that it has created itself, and that the primary lacks.
+//! Lets a subtask switch between a replica and its primary although the replica has errant GTIDs.
 //!
 //! A checkpoint from the replica contains these GTIDs, so the GTID check would refuse the primary.
 //! At a start on a server that lacks them, they are therefore removed from all stored positions,

@@ -4,9 +4,6 @@
 //! new one. It is discarded here, both in the target and in memory. The target also records that
 //! the start time was used. Without that record, each later takeover would rewind again, and apply
 //! changes twice.
-//!
-//! A *fact* is a small value about the subtask in the meta schema. A progress row's
-//! *committed-above set* has the committed transactions after its low watermark.
 
 use dm_fence::{CommittedAbove, Progress, intent::discard_at_start_time};
 use dm_model::Location;

@@ -4,9 +4,8 @@
 //! began. After a short lap the main stream stops reading, and the catch-up stream advances to the
 //! same position.
 //!
-//! Both streams then *meet*, and the tables return. The *hold* is the time for which the main
-//! stream waits for that.
-//! `core` is the coordinator.
+//! Both streams then *meet*, and the tables return. The hold is the time for which the main stream
+//! waits for that. `core` is the coordinator.
 
 use std::time::Duration;
 

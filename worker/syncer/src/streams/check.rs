@@ -4,9 +4,8 @@
 //! An example is `ADD id INT AUTO_INCREMENT UNIQUE`. A cascade that was skipped in a merged table
 //! is another reason.
 //!
-//! Such a comparison is a *check*; the coordinator (`core`) decides when one is due. A table's
-//! *ancestors* are its direct and indirect parents by foreign keys. `is_child` means that cascades
-//! reach the table, so that it may also have missing or extra rows.
+//! Such a comparison is a check; the coordinator (`core`) decides when one is due. `is_child` means
+//! that cascades reach the table, so that it may also have missing or extra rows.
 
 pub(super) mod missing_columns;
 

@@ -3,8 +3,8 @@
 //! Besides the rows that appliers write, the target stores decisions: that a table is suspended,
 //! which stream applies it, that a stream is closed. A former owner must not be able to commit
 //! those either, so they need the fence, and the fence needs a progress row. The appliers' rows are
-//! busy, and come and go with their streams. So the coordinator has a row of its own in the
-//! *control stream*, which reads no binlog and exists only for that purpose.
+//! busy, and come and go with their streams. So the coordinator has a row of its own in the control
+//! stream, which reads no binlog and exists only for that purpose.
 //!
 //! Most subtasks never detach a table, so the control stream's rows are created on demand. Until
 //! then, this connection can read but not write.

@@ -6,10 +6,8 @@
 //!
 //! `done` holds the statements that mark the user's command as executed.
 //!
-//! `core` is the coordinator, and a *row* (`TableStream`) is its stored state of one detached
-//! table. `suspend` detaches tables, applies a closure to their rows, and commits them with the
-//! given statements. A *mark* is the state that schedules a table's copy. A *repair* here is an
-//! automatic copy of a table whose values differ from the source's after an ALTER.
+//! `suspend` detaches tables, applies a closure to their rows, and commits them with the given
+//! statements. A mark is the state that schedules a table's copy.
 
 use std::{sync::Arc, time::Duration};
 

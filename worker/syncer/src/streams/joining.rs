@@ -4,10 +4,7 @@
 //! This is the I/O layer around `dm_replication::coordinator::Planner`. The main stream reads which
 //! tables are candidates when it opens, so it is closed whenever that changes elsewhere.
 //!
-//! An *inspection* is a background read of the source's catalog and the target's meta tables. An
-//! *unlogged* shard has appeared without a CREATE TABLE in the binlog. To *nominate* a table makes
-//! it a candidate. A merged table is *vacated* if all its shards have left. `core` is the
-//! coordinator.
+//! To *nominate* a table makes it a candidate. `core` is the coordinator.
 
 mod reading;
 

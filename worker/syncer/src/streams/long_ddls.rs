@@ -1,9 +1,9 @@
 //! Suspends tables while the target executes a long DDL on them, such as `ADD INDEX`, so that the
 //! other tables keep replicating. The tables resume when the DDL has finished.
 //!
-//! Suspending tables restarts the stream, but the applier with the DDL is *left behind* to wait for
-//! it. The DDL of a merged table may belong to another worker, so it is found by its intent. To
-//! *adopt* a running DDL is to wait for it instead of sending it again. `core` is the coordinator.
+//! Suspending tables restarts the stream, but the applier with the DDL is left behind to wait for
+//! it. The DDL of a merged table may belong to another worker, so it is found by its intent. `core`
+//! is the coordinator.
 
 use std::{collections::BTreeSet, time::Duration};
 

@@ -4,9 +4,8 @@
 //!
 //! Nothing is stored. The status names the successor until the leader has changed the task file.
 //!
-//! A *copy* here is a shard's own instance of a reference table, and a *successor* is the copy that
-//! becomes the new origin. An `Orphan` is a reference table that no origin supplies, not a child
-//! row.
+//! The successor is the reference copy that becomes the new origin. An `Orphan` is a reference
+//! table that no origin supplies, not a child row.
 
 mod conflicts;
 mod empty;

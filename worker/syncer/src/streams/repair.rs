@@ -3,9 +3,8 @@
 //! Transactions in flight continue: the validator has verified that none of them changes a repaired
 //! row. Catch-up streams never pass the main stream, and no table copy starts while this step runs.
 //!
-//! A repair writes the source's row to the target where the validator has found a difference.
-//! *Hold* means here this pause of the reader, not that of dm-proxy. It keeps replication from
-//! applying a newer change that the repair would overwrite (internals/validation.md, "Repair").
+//! The reader pauses during a repair, which keeps replication from applying a newer change that the
+//! repair would overwrite (internals/validation.md, "Repair").
 
 use std::time::Duration;
 

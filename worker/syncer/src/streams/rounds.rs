@@ -6,10 +6,10 @@
 //! while it is closed at the round's view. Nothing here is stored: after a crash the stream simply
 //! opens with the ranges that are committed.
 //!
-//! A table is *unfinished* while chunks of it remain to be copied. The *view* is a round's read
-//! view in the source, and the *first copy* is the task's full copy. A round has two halves: a
-//! Tokio task (`task`) opens the view and copies, and this file moves the stream to the positions
-//! that the task requests. `streams.core` is the coordinator.
+//! A table is *unfinished* while chunks of it remain to be copied. The *first copy* is the task's
+//! full copy. A round has two halves: a Tokio task (`task`) opens the view and copies, and this
+//! file moves the stream to the positions that the task requests. `streams.core` is the
+//! coordinator.
 
 pub(super) mod misfits;
 pub(super) mod newer_rows;

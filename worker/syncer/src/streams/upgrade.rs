@@ -10,9 +10,7 @@
 //! a large table outlasts any acceptable period. The waiting tables do not all share one snapshot,
 //! because a table that may not be dropped would then hold up unrelated ones.
 //!
-//! An *upgrade* is here a series of DDLs that an application runs in the source. An *automatic
-//! copy* drops and copies a table in place of a DDL that the target cannot execute
-//! (internals/table-copy.md, "Automatic copies").
+//! An *upgrade* is here a series of DDLs that an application runs in the source.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! Asks for the permits with which a copy deletes the rows of marked shards, and records what the
 //! copy has learned about the origin of a merged table's rows.
 //!
-//! A shard's *mark* is the values of the extracted columns that only its rows have. Rows that were
-//! kept on purpose may have it too, so only an operator's `table copy` deletes them.
+//! Rows that were kept on purpose may have the shard's mark too, so only an operator's `table copy`
+//! deletes them.
 
 use dm_fence::departure::provenance::{Reason, Removal, Rows};
 use dm_merge::wait::KEPT_ROWS;

@@ -4,8 +4,7 @@
 //!
 //! A target table is the table's `Own`, or merged from shards whose rows are `Marked` by a column
 //! or `Unmarked`. `due` is a table that is to be copied, and `due.row` its stored state. `now` is
-//! its definition in the source, and `there` that in the target. A table *takes over* if it is the
-//! new origin of a reference table.
+//! its definition in the source, and `there` that in the target.
 
 use std::collections::BTreeSet;
 

@@ -2,11 +2,10 @@
 //! then drops and creates them. An attempt may be interrupted anywhere; the next one drops them
 //! again.
 //!
-//! DM schedules an *automatic copy* in place of a DDL that the target cannot execute
-//! (internals/table-copy.md, "Automatic copies"). No operator has agreed to it, so it must not drop
-//! rows, columns or indexes that only the target has. `due` is a table that is to be copied, and
-//! `due.row` its stored state. The `mark` (`AutoCopy`) in that state says whether the target table
-//! is to be created again.
+//! No operator has agreed to an automatic copy (internals/table-copy.md, "Automatic copies"), so it
+//! must not drop rows, columns or indexes that only the target has. `due` is a table that is to be
+//! copied, and `due.row` its stored state. The `mark` (`AutoCopy`) in that state says whether the
+//! target table is to be created again.
 
 use std::time::Duration;
 

@@ -2,7 +2,6 @@
 //! excludes, while the table waited for an automatic copy. The source's catalog does not
 //! distinguish that from a DROP TABLE, but the binlog does.
 //!
-//! An *automatic copy* drops and copies a table in place of a DDL that the target cannot execute.
 //! `due` is the table that is to be copied, and `due.row` its stored state.
 
 use std::sync::Arc;

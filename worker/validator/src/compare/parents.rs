@@ -1,4 +1,4 @@
-//! Finds out whether child rows have their parent rows. A row without its parent is an *orphan*.
+//! Finds out whether child rows have their parent rows.
 //!
 //! A skipped cascade explains an extra row in the target only if that row is an orphan.
 

@@ -1,8 +1,7 @@
-//! Reads the *window*: the part of each source's binlog that was written during a comparison of
-//! rows.
+//! Reads the window of each source's binlog for a comparison of rows.
 //!
 //! The validator reads the target later than the source, so a target row that mismatches may just
-//! be newer. Each change of a compared key is therefore added to its *observation*, the record from
+//! be newer. Each change of a compared key is therefore added to its observation, the record from
 //! which the outcome is decided. Foreign-key cascades have no row events, so changes of parent
 //! tables are reported as `Unlogged`.
 

@@ -2,8 +2,8 @@
 //! may merely be late.
 //!
 //! The subtask's own replication runs in this process, and reports its progress through a channel.
-//! A merged table also gets rows from the task's other sources, the *peers*. They may be replicated
-//! by other workers, so their progress is polled from their progress rows in the target.
+//! A merged table also gets rows from the peers. They may be replicated by other workers, so their
+//! progress is polled from their progress rows in the target.
 
 use std::{sync::Arc, time::Duration};
 

@@ -2,7 +2,7 @@
 //! take longer with every table that it touches. It only removes keys whose rows are equal; the
 //! follower examines the rest table by table.
 //!
-//! A key is *pending* from a change of its row until that is compared. A glance does not read the
+//! A key is pending from a change of its row until that is compared. A glance does not read the
 //! binlog, so it must assume that anything may have changed a row meanwhile (`Unlogged::Anything`).
 
 use std::collections::BTreeMap;

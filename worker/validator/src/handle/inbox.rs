@@ -4,9 +4,8 @@
 //! reports and requests are not stored, so the inbox outlives such restarts and remembers which of
 //! them have been handled.
 //!
-//! A *session* is here one run of the validator's main loop, not a worker's connection to the
-//! leader. A *divergence* is replication's report that the target lacked a row which the source has
-//! changed. A *suspect* is here a table with such a report, not a key.
+//! A *divergence* is replication's report that the target lacked a row which the source has
+//! changed. A suspect is here a table with such a report, not a key.
 
 use std::{
     collections::BTreeMap,

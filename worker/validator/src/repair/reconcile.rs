@@ -7,13 +7,11 @@
 //! from both sides, written, and read back. It stores nothing, and every run derives its writes
 //! from the rows, so it can be repeated after any failure.
 //!
-//! A *pass* is one call. `Mode::Compare` changes nothing, `FirstPass` repairs while the application
-//! still writes to the target, and `FinalPass` after it has stopped. The two carry a *token*, which
-//! the leader revokes to fence their writes. Every pass begins with a [`dry_run`] of all tables.
-//! `Compare` then makes a [`trial`] of the differences in a temporary table. The others [`walk`]
-//! through them and write, unless that would be a *large loss* without the operator's consent: it
-//! would empty a table, or delete or overwrite more than half of its rows and at least
-//! `LARGE_LOSS_ROWS`.
+//! `Mode::Compare` changes nothing, `FirstPass` repairs while the application still writes to the
+//! target, and `FinalPass` after it has stopped. The two carry a token, which the leader revokes to
+//! fence their writes. Every pass begins with a [`dry_run`] of all tables. `Compare` then makes a
+//! [`trial`] of the differences in a temporary table. The others [`walk`] through them and write,
+//! unless that would be a large loss (`LARGE_LOSS_ROWS`) without the operator's consent.
 
 mod differences;
 mod dry_run;

@@ -1,5 +1,4 @@
-//! Determines which cascades can reach the tables of a scan. A table's *ancestors* are its parents
-//! by cascading foreign keys, their parents, and so on.
+//! Determines which cascades can reach the tables of a scan.
 //!
 //! The binlog does not name the rows of a cascade. So the follower watches the ancestors' changes
 //! instead, and records that a scan which began before such a change does not cover its cascade

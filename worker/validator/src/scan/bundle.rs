@@ -1,8 +1,8 @@
 //! Scans many small tables at once, in three round trips to each server.
 //!
-//! A *bundle* only proves equality, by the same evidence as a chunk: all committed rows of both
-//! sides have the same sum of hashes. Every other table gets a scan of its own afterwards, and so
-//! do all if the bundle fails.
+//! A bundle only proves equality, by the same evidence as a chunk: all committed rows of both sides
+//! have the same sum of hashes. Every other table gets a scan of its own afterwards, and so do all
+//! if the bundle fails.
 
 use std::{sync::Arc, time::Duration};
 

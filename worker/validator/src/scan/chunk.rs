@@ -1,9 +1,9 @@
 //! Compares one chunk of a table between source and target. A `Digest` sums the row hashes of each
-//! side, and yields the *suspects*: the keys whose rows mismatch. If the keys do not fit into
-//! memory, the chunk is read again for a few hash buckets at a time.
+//! side, and yields the suspects: the keys whose rows mismatch. If the keys do not fit into memory,
+//! the chunk is read again for a few hash buckets at a time.
 //!
-//! Suspects then go through the *rule*, which waits for replication and reads the window, so that
-//! lag is not reported as a difference. A rollback by comparison also uses `digests`.
+//! Suspects then go through the rule, which waits for replication and reads the window, so that lag
+//! is not reported as a difference. A rollback by comparison also uses `digests`.
 
 use std::{collections::BTreeSet, sync::Arc};
 

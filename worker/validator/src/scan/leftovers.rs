@@ -4,7 +4,6 @@
 //! limit. A row that is changing is not counted. That hides nothing: after a count of zero, the
 //! table is compared again like any other.
 //!
-//! The *rule* is the comparison that waits for replication and reads the window (`STEPS`).
 //! `all_shards` compares the target table with all its source tables, and ignores extra rows while
 //! an omission is open.
 

@@ -4,9 +4,9 @@
 //! several source tables are merged into one target table, a row that is extra or has no unique key
 //! may belong to any of them, so all are read (`AllShards`).
 //!
-//! A difference is *open* until it is resolved, repaired or ignored. An omission `is_pending` while
-//! a sweep is still to delete its rows. An open extra row stops that sweep, because it shows that
-//! the table has rows of unknown origin.
+//! A difference is open until it is resolved, repaired or ignored. An omission `is_pending` while a
+//! sweep is still to delete its rows. An open extra row stops that sweep, because it shows that the
+//! table has rows of unknown origin.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -1,14 +1,11 @@
-//! What a session does with the events of its jobs, and with replication's requests to compare a
-//! table.
+//! What a validator session does with the events of its jobs, and with replication's requests to
+//! compare a table.
 //!
 //! `TableResults` holds each table's result: `reset` discards it, and `invalidate_scan` demands
 //! another scan. Clearing `is_listed` makes the session list the tables again.
 //!
 //! A scan fails with `Stale` if its table was altered or detached, and must start over. After
 //! `Waiting`, it can resume where it was.
-//!
-//! A *session* is here one run of the validator's main loop, not a worker's connection to the
-//! leader. A *bundle* is one job that scans many small tables.
 
 use std::{collections::BTreeSet, time::Duration};
 

@@ -1,8 +1,8 @@
 //! Lifts the budget of scans while the servers that they read have headroom
 //! (internals/validation.md, "Budget").
 //!
-//! Servers have *headroom* while they are nearly idle. The job runs only during a first pass with
-//! the default budget, which would otherwise take longer than the full copy.
+//! The job runs only during a first pass with the default budget, which would otherwise take longer
+//! than the full copy.
 
 use std::collections::BTreeSet;
 

@@ -1,13 +1,10 @@
-//! The running jobs of a session. Removing a job aborts it, and its remaining events no longer
-//! count.
+//! The running jobs of a validator session. Removing a job aborts it, and its remaining events no
+//! longer count.
 //!
 //! A job is a Tokio task that reports to the session. `Follower` compares the rows that the binlog
 //! changes. `Scan` compares a whole table, as part of a pass. `Recheck` compares rows that differed
 //! earlier, and `Repair` rewrites them in the target. `TargetWatch` reads the target's binlog.
 //! `Bundle` scans many small tables at once, and `Headroom` measures the servers' load.
-//!
-//! A *session* is here one run of the validator's main loop, not a worker's connection to the
-//! leader.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,10 +1,9 @@
-//! Keeps a session's results in step with the shards that join and leave on any source.
+//! Keeps a validator session's results in step with the shards that join and leave on any source.
 //!
 //! The follower sees only its own source's DDL, and no sweep. So the session polls the task's
 //! records, and lists the tables again when they change.
 //!
-//! A *session* is here one run of the validator's main loop, not a worker's connection to the
-//! leader. An omission `is_pending` while a sweep is still to delete its rows. A target table is
+//! An omission `is_pending` while a sweep is still to delete its rows. A target table is
 //! *abandoned* if it has leftover rows and no shard any more, so that no scan counts them
 //! (internals/validation.md, "Shards that join and leave").
 

@@ -5,7 +5,7 @@
 //! it.
 //!
 //! An *other writer* is a client besides DM that changes the target. The follower cannot see its
-//! changes, so the *watch* looks for them in the target's binlog, and marks their tables for a new
+//! changes, so the watch looks for them in the target's binlog, and marks their tables for a new
 //! scan (internals/validation.md, "Other writers"). `OtherWriter::Seen` means that rows may have
 //! been added. `Possible` means another change, or a gap in what was read.
 

@@ -1,4 +1,4 @@
-//! When a session lists the tables, begins and ends passes, and starts its jobs.
+//! When a validator session lists the tables, begins and ends passes, and starts its jobs.
 //!
 //! The follower has compared the changed rows up to `validated`.
 //!
@@ -7,9 +7,7 @@
 //! While a cutover waits (`is_urgent`), passes are not repeated, but tables that another writer has
 //! outdated are scanned again, and so are those that the cutover names.
 //!
-//! A *session* is here one run of the validator's main loop, not a worker's connection to the
-//! leader. A *bundle* is one job that scans many small tables. `inbox.unanswered` has replication's
-//! requests for scans.
+//! `inbox.unanswered` has replication's requests for scans.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 

@@ -5,8 +5,7 @@
 //! fails, they open their sessions, which report the error. If the target is only slow, they keep
 //! waiting: hundreds of logins would overload it further.
 //!
-//! A *session* is here one run of the validator's main loop, not a worker's connection to the
-//! leader. An `Overview` is one answer of the poll: the settings, counts of differences and pending
+//! An `Overview` is one answer of the poll: the settings, counts of differences and pending
 //! departures of all subtasks in that meta schema.
 
 use std::time::Duration;

@@ -1,11 +1,10 @@
 //! Deletes leftover rows from an unmarked merged table, by the steps of [`DELETION`]
 //! (internals/validation.md, "The sweep").
 //!
-//! A survey has counted the rows of each key in the target and in the *members*, the shards that
-//! replication applies. A key's *surplus* is the number of rows that the target has beyond the
-//! members'. Replication continues meanwhile, so each transaction deletes first, then reads the
-//! sources' binlogs (`windows`), and rolls back if one of its keys has changed. A survey is *void*
-//! if a change has made its counts unreliable.
+//! A survey has counted the rows of each key in the target and in the members. A key's *surplus* is
+//! the number of rows that the target has beyond the members'. Replication continues meanwhile, so
+//! each transaction deletes first, then reads the sources' binlogs (`windows`), and rolls back if
+//! one of its keys has changed.
 //!
 //! All surveys of an iteration share the windows, so the functions take them all, with the index
 //! `at` of the one to work on.

@@ -2,10 +2,6 @@
 //!
 //! The mark rarely has an index. So the table is cut into chunks by its key, and each DELETE
 //! examines one chunk instead of all rows before it.
-//!
-//! A shard's *mark* is its value of the columns that name each row's shard, such as a shard column.
-//! A *traversal* is here one walk through the merged table. A departure is *kept* if DM leaves its
-//! rows in the target, and *pending* while they are to be deleted.
 
 use std::{slice, time::Duration};
 

@@ -1,7 +1,5 @@
 //! Asks for the permits of the sweep's traversals, and has the planner decide what each of them
 //! does in this iteration (internals/shard-merge.md, "Which rows DM may delete").
-//!
-//! A *traversal* is here one walk through a merged table.
 
 use dm_config::task::DepartedShards;
 use dm_fence::departure::provenance::Request;

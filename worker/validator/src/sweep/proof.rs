@@ -1,9 +1,8 @@
 //! The sweep's method for unmarked merged tables: executes the steps of [`SURVEY`], and then has
 //! the rows deleted that no present shard has (internals/validation.md, "The sweep").
 //!
-//! A survey counts the rows of each key in the target and in the *members*, the shards that
-//! replication applies. It is *void* if a change has made its counts unreliable. A *traversal* is
-//! here one walk through a merged table, and each iteration advances it by one survey.
+//! A survey counts the rows of each key in the target and in the members. Each iteration advances a
+//! traversal by one survey.
 //!
 //! Many tables share the windows and the wait for replication, so that a tenant's small tables need
 //! one iteration together. An error that concerns one of them ends the iteration only for that

@@ -2,8 +2,7 @@
 //! both methods share.
 //!
 //! A *sweeper* is the sweep of one subtask. Its methods are deletion by the column that names each
-//! row's shard, and deletion of the rows that no present shard has. A *traversal* is here one walk
-//! through a merged table, and an *iteration* advances each traversal by one step.
+//! row's shard, and deletion of the rows that no present shard has.
 
 use std::{
     sync::{Arc, OnceLock},

@@ -1,8 +1,7 @@
 //! What one iteration of the sweep reads of an unmarked merged table: a chunk of its keys, or those
 //! that earlier chunks have left undecided (internals/validation.md, "The sweep").
 //!
-//! For each key, a *tally* counts the rows in the target and in the *members*, the shards that
-//! replication applies. A *traversal* is here the walk through the whole table.
+//! For each key, a *tally* counts the rows in the target and in the members.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

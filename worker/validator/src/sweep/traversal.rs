@@ -1,4 +1,4 @@
-//! A *traversal* is a [`Sweep`] that this subtask runs: it adds how far the walk through the table
+//! A traversal is a [`Sweep`] that this subtask runs: it adds how far the walk through the table
 //! has got.
 //!
 //! All traversals advance by one step in each

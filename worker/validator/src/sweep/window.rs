@@ -1,10 +1,10 @@
 //! The part of one source's binlog that was written since an iteration began. All its surveys share
 //! the window, and each read continues where the last has ended.
 //!
-//! The sweep may delete a key only if no *member*, no shard that replication applies, has inserted
-//! or deleted it in the window (internals/validation.md, "The sweep"). A read therefore marks such
-//! keys as changed. A change whose keys are unknown, such as a DDL or a cascade, makes the whole
-//! survey *void*, and its chunk is repeated.
+//! The sweep may delete a key only if no member has inserted or deleted it in the window
+//! (internals/validation.md, "The sweep"). A read therefore marks such keys as changed. A change
+//! whose keys are unknown, such as a DDL or a cascade, makes the whole survey *void*, and its chunk
+//! is repeated.
 
 use std::{collections::BTreeMap, time::Duration};
 

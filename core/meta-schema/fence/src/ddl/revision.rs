@@ -1,4 +1,4 @@
-//! A *revision* replaces a refused piece of a DDL by statements that were planned from the target's
+//! A revision replaces a refused piece of a DDL by statements that were planned from the target's
 //! own indexes (exactly-once.md rule 7).
 //!
 //! A revision has statements that change indexes, then the ALTER, and then statements that change

@@ -5,8 +5,6 @@
 //! awaits its sweep**. [`Provenance::permit`] concludes that from stored facts. It is the only
 //! function that constructs a [`Permit`], and the code that deletes demands one. Without a fact
 //! that DM has seen the rows begin, there is no permit.
-//!
-//! A shard's *mark* is the values of the extracted columns that only its rows have.
 
 use dm_model::TableName;
 

@@ -1,5 +1,4 @@
-//! Decides whether a subtask may move to a MySQL server that lacks its *errant* GTIDs: those that a
-//! replica has created itself, and that its primary will never have.
+//! Decides whether a subtask may move to a MySQL server that lacks its errant GTIDs.
 //!
 //! A move removes them from every stored position, and a move back restores them. So a position
 //! always describes the current server, and nothing else has to know about errant GTIDs. Sequence

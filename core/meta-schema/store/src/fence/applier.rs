@@ -5,8 +5,7 @@
 //! transaction is rolled back, or its connection dropped (rule 5). An error at COMMIT is resolved
 //! by [`resolve_commit`] (rule 3). Only this connection writes the applier's progress row.
 //!
-//! A *fencing write* is the write that settles an unanswered COMMIT. The rule numbers refer to
-//! exactly-once.md.
+//! The rule numbers refer to exactly-once.md.
 //!
 //! The applier's caller keeps its own count of `row_version`. Each connection is registered in
 //! the target, so that the next worker can kill it. Each new connection also runs a *comparison* of

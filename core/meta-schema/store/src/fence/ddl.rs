@@ -1,7 +1,7 @@
 //! Executes one [`DdlPiece`], which cannot commit atomically with the progress
 //! (exactly-once.md rule 7).
 //!
-//! To *announce* a piece is to commit its intent. The piece is then executed, and *completed* by
+//! To *announce* a piece is to commit its intent. The piece is then executed, and completed by
 //! marking the intent as done. All these writes pass the fence. After a lost response or a change
 //! of worker, the applier waits for the statement to end, and determines whether it took effect.
 //!
@@ -13,8 +13,8 @@
 //! piece increments its count. Announcing and executing the piece increment the stored version too,
 //! so the applier adds these two to `ahead`.
 //!
-//! An applier is *left behind* when the caller stops using it during a DDL; `left_answers` keeps
-//! the server's responses to such appliers. A *step* is a piece that is DML (see [`as_row_step`]).
+//! `left_answers` keeps the server's responses to appliers that were left behind. "Step" is short
+//! for row step (see [`as_row_step`]).
 
 pub mod activity;
 mod guarded;

@@ -1,8 +1,7 @@
 //! Reads and writes `dm_applier_marker`, which shows that a dump has replaced the meta tables.
 //! [`dm_fence::marker`] explains it, and decides.
 //!
-//! A subtask's *marker* is a FLOAT with more digits than a server prints. A dump rounds it, while
-//! replication and copies of the data files keep it exact.
+//! A dump rounds the marker, while replication and copies of the data files keep it exact.
 //!
 //! The table's name sorts first, so mysqldump replaces it before the progress rows.
 //!

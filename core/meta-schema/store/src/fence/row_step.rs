@@ -8,7 +8,7 @@
 //!
 //! An example is the DELETE that replaces a shard's TRUNCATE.
 //!
-//! The connection that executes a step holds a *user lock* (`GET_LOCK`), whose name is also in a
+//! The connection that executes a step holds a user lock (`GET_LOCK`), whose name is also in a
 //! comment of the statement.
 
 use dm_fence::Intent;

@@ -5,9 +5,8 @@
 //! subtask. So each connection records its id and its owner's epoch. Ids are reused after a
 //! restart, so the [`ServerRun`] is recorded too.
 //!
-//! A *session* is here a connection to the target, not a worker's session with the leader. On TiDB
-//! a connection is identified by its *alias*, a random value of `tidb_session_alias`. After a
-//! space, that variable also names the latest DDL for which the connection has taken a user lock.
+//! On TiDB a connection is identified by its *alias*, a random value of `tidb_session_alias`. After
+//! a space, that variable also names the latest DDL for which the connection has taken a user lock.
 
 pub(crate) mod owner;
 

@@ -1,4 +1,4 @@
-//! Defines and creates the *meta tables*, in which DM keeps its state in the target
+//! Defines and creates the meta tables, in which DM keeps its state in the target
 //! (`internals/control-plane.md`, "Meta tables", says what each one holds). Being there, the state
 //! commits atomically with the replicated rows.
 //!

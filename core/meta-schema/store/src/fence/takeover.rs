@@ -6,8 +6,8 @@
 //! privileges, end the takeover at once. A broken connection is passed to the state machine as
 //! [`TakeoverAnswer::Lost`], which makes it begin again. Repeating a takeover is harmless.
 //!
-//! C0 to C5 are the numbers of the steps in that section. A *session* here is a connection to the
-//! target that is registered in `dm_fence_session`.
+//! C0 to C5 are the numbers of the steps in that section. The sessions are registered in
+//! `dm_fence_session`.
 
 mod debug_log;
 mod id_probe;

@@ -4,9 +4,9 @@
 //! wakes up. For the rest of the cluster it looks like a dead one. So the intent names the server,
 //! and only that server's own answer counts.
 //!
-//! TiDB runs a DDL as a *job*, which the receiving server submits to a queue of the cluster. The
-//! *user lock* (`GET_LOCK`) lives as long as the connection that executes the DDL, and its name is
-//! also in a comment of the statement.
+//! TiDB runs a DDL as a job, which the receiving server submits to a queue of the cluster. The user
+//! lock (`GET_LOCK`) lives as long as the connection that executes the DDL, and its name is also in
+//! a comment of the statement.
 //!
 //! `tests/cases/topologies/hanging_server.rs` freezes a server that has received a DDL, and
 //! `tests/cases/fence/tidb.rs` submits a job late.

@@ -5,10 +5,6 @@
 //! An `ImportPlan` continues from the checkpoint (`Import`), discards DM's unfinished load
 //! (`CopyFromScratch`), or keeps our progress and records the user's consent to the replay
 //! (`Accept`).
-//!
-//! The *replay* is the part of the binlog after DM's checkpoint whose changes DM may have written
-//! already. The *handover* is what the worker must still do in DM's tables before it writes its
-//! first row. The *global* row of DM's checkpoint has the position to resume from.
 
 use dm_ddl::table::{Checks, Table};
 use dm_fence::{ProgressRow, SequenceNumber, Slicing, StreamId, TakeoverError};

@@ -1,10 +1,10 @@
 //! Reads and deletes the checkpoint tables that DM keeps in the target, so that this tool can take
 //! its tasks over. In this file, "DM" is the original Go tool. A missing table counts as empty.
 //!
-//! For each subtask (named by `FenceTarget`), `_syncer_checkpoint` has a *global* row with the
-//! binlog position to resume from, and one row per table with its definition. The *exit* position
-//! is the one up to which DM may have written changes. This tool also writes these rows;
-//! `LastWriter` says who did so last.
+//! For each subtask (named by `FenceTarget`), `_syncer_checkpoint` has a global row with the binlog
+//! position to resume from, and one row per table with its definition. The *exit* position is the
+//! one up to which DM may have written changes. This tool also writes these rows; `LastWriter` says
+//! who did so last.
 
 use dm_model::{BinlogPosition, Location, TableName, quoting::literal};
 use dm_mysql::{Error, Reader, Result, query::typed};

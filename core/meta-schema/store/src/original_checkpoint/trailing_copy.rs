@@ -6,11 +6,7 @@
 //! and are never ahead of the rows. No progress row is locked. The epoch in the global row keeps
 //! former owners out.
 //!
-//! DM's table has a *global* row with the position to resume from, and a row with the definition of
-//! each table. The global row's *exit point* says that nothing after that position has been
-//! written. For a task that was imported from DM, the *handover* records the checkpoint as the
-//! import found it, and the *replay* is the part of the binlog after it that DM may have written
-//! already.
+//! DM's table has the global row, and a row with the definition of each table.
 
 use std::collections::BTreeMap;
 

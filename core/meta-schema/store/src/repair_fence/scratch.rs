@@ -1,7 +1,7 @@
 //! A session in a former source that writes only to temporary tables, and so needs no token.
 //!
 //! A rollback by comparison uses it to try rows and schema changes before it writes them to the
-//! real tables. The *token* is the fence of those real writes; see the parent module.
+//! real tables. The token is the fence of those real writes; see the parent module.
 
 use std::collections::BTreeMap;
 

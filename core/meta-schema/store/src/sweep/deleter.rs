@@ -5,9 +5,6 @@
 //! The fence comes last: a transaction commits only while it holds the lock of a progress row that
 //! has its epoch. The session has an applier's timeouts, which free the locks of a frozen worker,
 //! and checks no foreign keys, so nothing cascades.
-//!
-//! A departure is *pending* until its rows are deleted. Its *mark* is the values of the extracted
-//! columns that only the departed shard's rows have. *Members* are the shards that remain.
 
 use dm_config::SubtaskConfig;
 use dm_fence::{

@@ -1,8 +1,7 @@
 //! Reads stored differences and changes their state.
 //!
-//! A *difference* is a row that validation has found unequal in source and target. It is open until
-//! a later comparison or an operator resolves it, an operator ignores it, or the validator
-//! *repairs* it by writing the source's row to the target.
+//! A difference is open until a later comparison or an operator resolves it, an operator ignores
+//! it, or the validator repairs it.
 
 use std::collections::BTreeMap;
 

@@ -4,11 +4,9 @@
 //! Nothing here is fenced. A write names the records that were read before it, so it never affects
 //! a later omission.
 //!
-//! An *omission* is a DDL that has removed rows in the source, and that DM has not executed in the
-//! target. It is either a departure (`dm_departure`), or a DDL that the user has filtered or
-//! skipped (`dm_kept_rows`). A departure is *pending* while a sweep has yet to delete its rows,
-//! *swept* afterwards, and *kept* if only an operator can have them deleted. An omission is *open*
-//! until it is swept or its entry is removed.
+//! An omission is a DDL that DM has not executed in the target. It is either a departure
+//! (`dm_departure`), or a DDL that the user has filtered or skipped (`dm_kept_rows`). An omission
+//! is open until it is swept or its entry is removed.
 
 use std::collections::BTreeMap;
 

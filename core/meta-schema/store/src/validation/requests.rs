@@ -1,5 +1,5 @@
 //! What a cutover asks of the validator for single tables. The requests count only while the
-//! validator is *urgent*, that is, while a cutover waits for it.
+//! validator is urgent.
 
 use std::collections::BTreeSet;
 

@@ -3,8 +3,7 @@
 //! A takeover writes a higher epoch to the progress rows (`PROGRESS`). Once `claim` has copied it
 //! to `dm_validation`, the writes of earlier validators silently match no row.
 //!
-//! A *difference* is a row that the validator has found unequal in source and target. It is
-//! *ignored* once an operator has accepted it.
+//! A difference is ignored once an operator has accepted it.
 
 use std::collections::BTreeMap;
 

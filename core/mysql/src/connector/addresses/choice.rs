@@ -3,7 +3,7 @@
 //!
 //! A source or target may be configured with several addresses: the servers of a replica set, of
 //! which the primary must be used, or the tidb-servers of one cluster, of which any will do. A
-//! *member* is the server behind one address.
+//! member is the server behind one address.
 
 use std::collections::BTreeSet;
 

@@ -1,12 +1,9 @@
-//! Decides which passwords a member withholds. It has no I/O.
+//! Decides which passwords a cluster member withholds. It has no I/O.
 //!
 //! Each refused password has a *version*, which is odd after a refusal and even once the password
 //! has worked again. Members merge their tables by keeping the higher version, so a late message
 //! undoes nothing. A member that is refused again, although the password has worked for another,
 //! has a fault of its own, such as a missing grant for its host. That does not stop the others.
-//!
-//! A *member* is a master or a worker of the DM cluster. To *withhold* a password is to send no
-//! background login with it, so that repeated refusals do not lock the account.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,7 @@
-//! Decides which tidb-servers hang. Each server has a *probe* here: a connection that repeats a
-//! trivial query, and whose answers reset the server's `Health`.
+//! Decides which tidb-servers hang.
 //!
-//! Time is counted in *rounds*, the ticks of a one-second timer, so that a pause of this process
-//! does not count as silence of a server. A round counts against a server only if another one has
+//! Time is counted in rounds, the ticks of a one-second timer, so that a pause of this process does
+//! not count as silence of a server. A round counts against a server only if another one has
 //! answered. Otherwise the network or the whole cluster may be at fault, and a new connection would
 //! be no better.
 

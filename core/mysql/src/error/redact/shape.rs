@@ -1,4 +1,4 @@
-//! Computes the *shape* of a statement: its keywords and names, with `?` in place of each value.
+//! Computes the shape of a statement: its keywords and names, with `?` in place of each value.
 //! Error messages show the shape, so that row data does not reach logs or the task's status.
 //!
 //! This module only parses text that we wrote ourselves, for sessions that we prepared: backslash

@@ -1,11 +1,9 @@
 //! Chooses the next step of converging for one merged table, from the surveys of all its sources.
 //! Nothing is changed here.
 //!
-//! A *writer* is a shard that has joined and is not stopped, and a *joiner* is one that waits to be
-//! copied. The *present* definition of a shard is the one that it has in its source now. The table
-//! is *restorable* if each of its rows exists in some shard, so that copies can bring back what a
-//! DDL destroys. The usual steps are `Stop`, `Admit` and `End` (internals/shard-lock.md,
-//! "Converging").
+//! A *joiner* is a shard that waits to be copied. The table is *restorable* if each of its rows
+//! exists in some shard, so that copies can bring back what a DDL destroys. The usual steps are
+//! `Stop`, `Admit` and `End` (internals/shard-lock.md, "Converging").
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

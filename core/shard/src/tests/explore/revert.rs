@@ -1,6 +1,6 @@
 //! Adds a fault to the model: the target is reverted to a snapshot, which is taken at any moment.
 //!
-//! A worker that has committed since the snapshot is then *fenced* (exactly-once.md rule 4). It
+//! A worker that has committed since the snapshot is then fenced (exactly-once.md rule 4). It
 //! commits nothing, but repeats its stale report for any time before it takes the target over
 //! again. Any other worker notices nothing, and keeps the answer that it has. A source that is idle
 //! or paused is one whose steps come last.

@@ -2,8 +2,6 @@
 //! These defaults differ between servers, so `CREATE TABLE t (c TEXT)` could otherwise create a
 //! different table in the target.
 //!
-//! An *edit* replaces a byte range of the statement's text.
-//!
 //! The rules of inheritance are in the MySQL manual, "Specifying Character Sets and Collations".
 
 use dm_model::Flavor;

@@ -8,9 +8,8 @@
 //! The derivation proves nothing: the result is as hostile as the statement, and needs its own
 //! proof.
 //!
-//! The *mirror* is the part of dm-proxy that tries the clients' statements in the target, without
-//! changing it. For example, `UPDATE t SET a = 1 WHERE b = 2` gives
-//! `SELECT NULL FROM t WHERE b = 2`. `token.is("A B")` matches either word.
+//! For example, `UPDATE t SET a = 1 WHERE b = 2` gives `SELECT NULL FROM t WHERE b = 2`.
+//! `token.is("A B")` matches either word.
 
 use crate::text::{Class, Token, is_at};
 

@@ -5,8 +5,7 @@
 //! the mirror must find. `dm_workload::SessionStatement` is narrower, because what it accepts is
 //! stored, and runs with DM's privileges.
 //!
-//! The *mirror* is the part of dm-proxy that tries the clients' statements in the target, without
-//! changing it. `token.is("A B")` matches either word.
+//! `token.is("A B")` matches either word.
 
 use dm_workload::{Sample, Sql};
 

@@ -1,8 +1,6 @@
 //! A statement that the mirror may send, and how. Only [`Rules`](super::Rules) can construct one.
 //!
-//! The *mirror* is the part of dm-proxy that tries the clients' statements in the target, to find
-//! those that it refuses or runs more slowly. It must not change the target, so writes are only
-//! prepared.
+//! The mirror must not change the target, so writes are only prepared.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;

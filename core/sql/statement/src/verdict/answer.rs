@@ -17,8 +17,8 @@
 //! the application keeps updating it. The rule is statistical: in 12 rounds, a value that flips at
 //! random causes a false finding with a probability of about one in ten million.
 //!
-//! A *round* here is one execution of the statement on both servers by `dmctl check-statements`,
-//! not a round of the full copy.
+//! A round here is one execution of the statement on both servers by `dmctl check-statements`, not
+//! a round of the full copy.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -5,7 +5,7 @@
 //!
 //! `dmctl check-statements` and dm-proxy's mirror call this after they have tried an application's
 //! statement in the target. A `Cause` becomes a finding of the report, whereas `Unchecked` means
-//! that the attempt has shown nothing. To *align* a variable is to give the target the source's
+//! that the attempt has shown nothing. To align a variable is to give the target the source's
 //! global value.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,9 +1,4 @@
 //! The result of a check. Only an [`Example`] and the samples have values of the application.
-//!
-//! The check is `dmctl check-statements`, which tries an application's recorded statements (the
-//! *workload*) in the target. A *kind* is a digest, and a *sample* is one recorded call of it. A
-//! *finding* is a problem in the target, and a *gap* is a part of the workload that was not
-//! checked.
 
 use std::collections::BTreeSet;
 

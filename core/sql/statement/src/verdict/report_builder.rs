@@ -1,8 +1,6 @@
 //! Groups the outcomes of statements by cause, and counts the share that was checked.
 //!
-//! This builds the report of `dmctl check-statements`. A *kind* is a digest of the application, and
-//! a *sample* is one recorded call of it. A *finding* is a problem in the target, and a *gap* is a
-//! part of the workload that was not checked.
+//! This builds the report of `dmctl check-statements`.
 
 use std::{cmp::Reverse, collections::BTreeMap};
 

@@ -1,7 +1,6 @@
 //! Why statements were not checked, and how to have them checked.
 //!
-//! `dmctl check-statements` tries an application's recorded statements (the *workload*) in the
-//! target. Its report has one *gap* for each of these reasons, with the text from `describe`.
+//! The report has one coverage gap for each of these reasons, with the text from `describe`.
 
 use crate::Reason;
 

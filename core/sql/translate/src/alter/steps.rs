@@ -5,9 +5,9 @@
 //! against the table as it was before. So the steps are sorted: `DROP INDEX i` frees its name
 //! before `ADD INDEX i (b)` reuses it, and a column comes before its keys.
 //!
-//! The steps are the *fallback* of the whole statement. `keys.to_build()` lists the indexes that
-//! the source created implicitly for new foreign keys, and `missing_kind` identifies indexes that
-//! the target does not support.
+//! The steps are the fallback of the whole statement. `keys.to_build()` lists the indexes that the
+//! source created implicitly for new foreign keys, and `missing_kind` identifies indexes that the
+//! target does not support.
 //!
 //! That TiDB validates all clauses against the table before the statement is in the TiDB manual,
 //! "ALTER TABLE". `tests/cases/servers/translation/together.rs` runs combinations of clauses on a

@@ -3,10 +3,6 @@
 //!
 //! An ALTER is logged as a statement, without row events, so the target has to compute such values
 //! itself.
-//!
-//! To *repair* a table is to compare it with the source after the ALTER, and to correct the rows
-//! that differ (`reference/translation.md`, "Comparison and repair after an ALTER"). A *check* is a
-//! pre-ALTER check.
 
 use dm_ddl::SqlMode;
 use dm_ddl::table::{Column, DataType, DefaultValue};

@@ -5,9 +5,8 @@
 //! `tests/cases/servers/conversions.rs` and `translation/offers.rs` execute the offers on real
 //! servers.
 //!
-//! A *check* is a query before the ALTER that examines some columns. For example,
-//! a target may round `04:05:06.7` where the source truncated it, which is acceptable unless a
-//! constraint could then fail.
+//! For example, a target may round `04:05:06.7` where the source truncated it, which is acceptable
+//! unless a constraint could then fail.
 
 use dm_ddl::alter::Change;
 use dm_ddl::index::Constraint;

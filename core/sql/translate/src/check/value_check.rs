@@ -11,9 +11,6 @@
 //!
 //! DM does not imitate the source's conversions instead, because they are not documented and a
 //! mistake would be silent.
-//!
-//! To *repair* a table is to compare it with the source after the ALTER, and to correct the rows
-//! that differ.
 
 mod ignored_checks;
 mod substitutes;

@@ -1,7 +1,7 @@
 //! Chooses the columns that get a binary collation instead of the nearest substitute: those in the
 //! task's `binary-columns`, and an ENUM or SET whose members would be equal.
 //!
-//! Other modules call this a *key collation*, although the column need not be in an index.
+//! Other modules call this a key collation, although the column need not be in an index.
 
 use dm_ddl::table::{Column, DataType, Table};
 

@@ -3,11 +3,10 @@
 //!
 //! An account is never unlocked before it has its password.
 //!
-//! DM's *mark* is a privilege that records that DM has created or adopted an account. If the target
-//! cannot use the source's hash, the password is set anew and the two hashes differ. The mark then
-//! records their *fingerprints* (short hashes), so that a later change on either side is noticed.
-//! In a rollback, the *copy* is the account that DM has created at the cutover, and the *original*
-//! the one on the former server.
+//! If the target cannot use the source's hash, the password is set anew and the two hashes differ.
+//! The account mark then records their fingerprints (short hashes), so that a later change on
+//! either side is noticed. In a rollback, the copy is the account that DM has created at the
+//! cutover, and the *original* the one on the former server.
 //!
 //! In this file, `own` is the source's login, and `other` the target's.
 

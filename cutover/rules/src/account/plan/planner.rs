@@ -1,10 +1,9 @@
 //! Decides for each account whether DM may change it, and collects the statements and faults.
 //!
-//! DM's *mark* is a privilege that records that DM has created or adopted an account. DM changes
-//! only such accounts, or those that `--adopt` allows it to. To *align* an account is to make it
-//! equal to the *wanted* one, which combines what the sources have. Its *counterpart* is the
-//! target's account that takes its connections. A *clause* is a part of a fault's text, such as "it
-//! is locked". `is_return` means a rollback.
+//! DM changes only accounts with its account mark, or those that `--adopt` allows it to. To align
+//! an account is to make it equal to the *wanted* one, which combines what the sources have. Its
+//! *counterpart* is the target's account that takes its connections. A clause is a part of a
+//! fault's text, such as "it is locked". `is_return` means a rollback.
 
 use std::collections::{BTreeMap, BTreeSet};
 

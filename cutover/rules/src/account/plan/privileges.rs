@@ -4,7 +4,7 @@
 //! reach one. Anything else may serve another task or application.
 //!
 //! `wanted` is the account as the sources have it. It has the privileges `at_login` with its
-//! default roles, and the `attainable` ones with all its roles. A *clause* is a part of a finding's
+//! default roles, and the `attainable` ones with all its roles. A clause is a part of a finding's
 //! text.
 
 use std::collections::BTreeSet;

@@ -1,6 +1,6 @@
 //! Finds what an account gains by a merge: a privilege on one shard becomes one on the rows of all.
 //!
-//! A *shard* here is a whole database that the task merges with others, and not a table.
+//! A shard here is a whole database that the task merges with others, and not a table.
 
 use std::collections::BTreeMap;
 

@@ -3,7 +3,7 @@
 //!
 //! An account is wanted if it is the application's and *reaches* a migrated database (has a
 //! privilege there), if `--accounts` names it, if it is the definer of a migrated object, or if the
-//! target has a *copy* of it: an account with the mark that DM gives to those that it creates.
+//! target has a copy of it: an account with the mark that DM gives to those that it creates.
 
 use std::collections::{BTreeMap, BTreeSet};
 

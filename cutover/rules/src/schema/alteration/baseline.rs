@@ -1,7 +1,7 @@
 //! The table definitions that both sides had at a cutover, as lines of text. Tenants and shards
 //! have many equal tables, so a definition is stored once, under its hash.
 //!
-//! This *baseline* lets a rollback determine what the application has changed in the target since
+//! This baseline lets a rollback determine what the application has changed in the target since
 //! then.
 
 use std::collections::BTreeMap;

@@ -4,9 +4,8 @@
 //! rows need not satisfy an old one. So the table first becomes one that takes both, and gets its
 //! final definition after the rows were repaired.
 //!
-//! The *repair* is the step of a rollback by comparison that makes the former source's rows equal
-//! to the target's. `former` and `old` are the former source's present definitions, and `wanted`
-//! and `new` those that it is to have.
+//! `former` and `old` are the former source's present definitions, and `wanted` and `new` those
+//! that it is to have.
 
 use std::collections::BTreeSet;
 

@@ -1,10 +1,9 @@
 //! Fits the wanted definitions of all tables to the [`limits`] of the former source and to each
 //! other. What cannot exist is left out and reported, so that the operator can still roll back.
 //!
-//! A *draft* is one table's plan while it is fitted. `former` is the former source's present
+//! A draft is one table's plan while it is fitted. `former` is the former source's present
 //! definition, and `wanted` the one that it is to have after the rollback. A *support* is an index
-//! that DM adds because the server requires one. In the report, an *omission* is a change of the
-//! target that is left out, and a *deviation* one that returns in another form.
+//! that DM adds because the server requires one.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,7 @@
 //! The indexes, foreign keys and CHECK constraints of a table, behind one interface.
 //!
 //! A rollback matches them between the definitions of a table in the former source and in the
-//! target. Unlike an element of the shard-DDL lock, an *element* here is never a column.
+//! target. Unlike an element of the shard-DDL lock, an element here is never a column.
 
 use dm_ddl::table::{ForeignKey, Index, IndexKind, IndexOn, IndexPart, print};
 use dm_model::quoting::quote_identifier;

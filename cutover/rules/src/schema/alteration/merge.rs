@@ -10,8 +10,7 @@
 //!
 //! A table has these definitions: `original` and `migrated` are the source's and the target's at
 //! the cutover; `former` and `current` are the former source's and the target's now; `translation`
-//! is `current` in the former source's dialect; and `wanted` is the result. A *substitute* is a
-//! type or collation that DM has given the target because it lacks the source's.
+//! is `current` in the former source's dialect; and `wanted` is the result.
 
 mod columns;
 mod elements;

@@ -1,9 +1,9 @@
 //! The PARTITION BY clause of a table, and the statements that turn one into another.
 //!
-//! A rollback by comparison runs them in the former source, around the *repair* that makes its rows
-//! equal to the target's. No statement deletes a row. Before the repair, the table gets partitions
-//! that accept the target's rows. The repair deletes what the target has lost with a partition,
-//! under its own safeguards. Afterwards the table gets its final partitions.
+//! A rollback by comparison runs them in the former source, around the repair of its rows. No
+//! statement deletes a row. Before the repair, the table gets partitions that accept the target's
+//! rows. The repair deletes what the target has lost with a partition, under its own safeguards.
+//! Afterwards the table gets its final partitions.
 
 use std::{collections::BTreeSet, ops::Range};
 

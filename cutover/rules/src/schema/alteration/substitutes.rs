@@ -1,5 +1,4 @@
-//! What the target's collations and types stood for at the cutover. A *substitute* is the collation
-//! or type that DM has given the target because it lacks the source's *original*.
+//! What the target's collations and types stood for at the cutover.
 //!
 //! A new column of the target gets the substitute, too, and in a rollback the former source needs
 //! the original: two collations of one charset cannot be compared (1267), and both columns of a

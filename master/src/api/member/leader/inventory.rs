@@ -1,4 +1,4 @@
-//! Takes and compares *inventories* for `transfer-leader`. An inventory here is a leader's list of
+//! Takes and compares inventories for `transfer-leader`. An inventory here is a leader's list of
 //! workers, subtasks and shard-DDL locks with their conditions, not that of a cutover. The old
 //! leader takes one before the transfer and polls the new leader for its own; [`dm_state::drill`]
 //! judges from both whether the transfer has broken something.

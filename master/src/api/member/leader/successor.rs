@@ -1,7 +1,4 @@
 //! Chooses the master to which `transfer-leader` hands over, or refuses without any effect.
-//!
-//! A master's *routes* are its network paths to the tasks' databases, which it checks by logging
-//! in. An *evicted* master is one that an operator has barred from leading.
 
 use std::{collections::BTreeSet, fmt, time::Duration};
 

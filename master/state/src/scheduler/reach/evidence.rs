@@ -1,8 +1,8 @@
-//! The outcomes of probes for each *link*, a pair of a worker and a server, and when the next probe
+//! The outcomes of probes for each link, a pair of a worker and a server, and when the next probe
 //! is due.
 //!
 //! A fault is *confirmed* as the worker's own by three probes, each ordered after the outcome of
-//! the one before: another worker, the *witness*, opens a connection, the worker fails, and the
+//! the one before: another worker, the witness, opens a connection, the worker fails, and the
 //! witness logs in again and still has that connection. A server cannot cause this by stopping,
 //! however often it restarts and however late the messages are.
 //!

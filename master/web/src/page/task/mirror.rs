@@ -2,7 +2,6 @@
 //! query takes.
 //!
 //! The *added time* of a digest is how much longer its calls took in the target than in the source.
-//! A *gap* is a reason why statements were not tried.
 
 use dm_model::human::{self, count, plural};
 use dm_proto::{pb, statements::StatementCheckState};

@@ -1,7 +1,7 @@
 //! A task's Statements tab: the last result of `dmctl check-statements`.
 //!
-//! A `StatementGroup` has the digests (*kinds*) with one cause. `findings` are the groups that the
-//! target handles differently, and `gaps` those that DM could not check.
+//! `findings` are the groups that the target handles differently, and `gaps` those that DM could
+//! not check.
 
 use dm_model::human::plural;
 use dm_proto::{

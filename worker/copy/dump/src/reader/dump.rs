@@ -1,10 +1,8 @@
 //! Finds the files of a subtask's dump, and scans them: databases first, then table definitions,
 //! then rows.
 //!
-//! This *inspection* runs before a load writes its first row, and in the precheck. A dump is either
-//! a folder with a `metadata` file (Dumpling, mydumper, DM), or files of mysqldump. A *prefix* is
-//! the `database` or `database.table` part of a file name, which links a table's files to each
-//! other.
+//! This inspection runs before a load writes its first row, and in the precheck. A dump is either a
+//! folder with a `metadata` file (Dumpling, mydumper, DM), or files of mysqldump.
 
 use std::{
     collections::BTreeMap,

@@ -1,15 +1,14 @@
 //! Determines from a dump's GTIDs which of the source's transactions it contains.
 //!
-//! MySQL's `gtid_executed` has everything. MariaDB has two sets: `gtid_binlog_pos` (*own*) lacks
-//! what a replica applied without `log_slave_updates`, and `gtid_slave_pos` (*replicated*) lacks
-//! what the server wrote itself. mydumper reads the second from SHOW ALL SLAVES STATUS, which
-//! really shows `gtid_current_pos`: an own transaction with a higher number hides the replicated.
+//! MySQL's `gtid_executed` has everything. MariaDB has two sets: `gtid_binlog_pos` (own) lacks what
+//! a replica applied without `log_slave_updates`, and `gtid_slave_pos` (*replicated*) lacks what
+//! the server wrote itself. mydumper reads the second from SHOW ALL SLAVES STATUS, which really
+//! shows `gtid_current_pos`: an own transaction with a higher number hides the replicated.
 //!
 //! The MariaDB manual defines these variables in "Global Transaction ID".
 //!
 //! `executed` is what the source has now. The dump's transactions are *shared* if the source has
-//! them too, and *missing* otherwise. Replication starts after the shared ones. A *channel* is a
-//! replication channel of the dumped server, with a position in its primary's binlog.
+//! them too, and missing otherwise. Replication starts after the shared ones.
 
 use dm_model::{
     BinlogPosition, GtidSet,

@@ -4,8 +4,7 @@
 //! The *cursor column* follows the foreign key's columns in its index. A cursor only saves work:
 //! the walk changes the same rows without it.
 //!
-//! A *walk* replays a cascade in the target, and a *step* is its DELETE or UPDATE along one link. A
-//! step has many parts if it deletes one row at a time to keep InnoDB's order, or if the child is
+//! A step has many parts if it deletes one row at a time to keep InnoDB's order, or if the child is
 //! an unmarked table, whose rows are named by hashes of their keys. With an index `(order_id, id)`,
 //! the cursor adds `AND id >= 7` in the first case, and `AND id IN (7, 8)` in the second. The *row
 //! key* is the child's first unique key without NULL.

@@ -1,10 +1,9 @@
 //! Determines from the foreign keys alone what a cascade may change, and whether its result depends
 //! on the order of its steps.
 //!
-//! A *walk* is the replay of one cascade, and each of its *steps* is an *action*, a DELETE or
-//! UPDATE, on the children of one link. Several parents may share statements only if their steps
-//! commute. If even the order of the rows matters, the replay must visit them one by one, as InnoDB
-//! does. See `tests/cases/differential/regressions/cascade_in_row_order.sql`.
+//! Several parents may share statements only if their steps commute. If even the order of the rows
+//! matters, the replay must visit them one by one, as InnoDB does. See
+//! `tests/cases/differential/regressions/cascade_in_row_order.sql`.
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -8,10 +8,9 @@
 //! The caller may pass the result of a read in pages. The descendants of one page are finished
 //! before the next one is requested, so the replay holds one page for each level.
 //!
-//! A *walk* is the replay of one cascade, and a *step* is its DELETE or UPDATE along one link. An
-//! *owner* is a shard here, not a worker. A child belongs to the shard of its parent row, unless a
-//! *record* in the meta table `dm_row_owner` names another. Records identify rows by a hash of
-//! their key. Walks with the purpose `Record` or `Forget` only add or delete records.
+//! An owner is a shard here, not a worker. A child belongs to the shard of its parent row, unless a
+//! record in the meta table `dm_row_owner` names another. Records identify rows by a hash of their
+//! key. Walks with the purpose `Record` or `Forget` only add or delete records.
 
 use std::{
     collections::{BTreeSet, VecDeque},

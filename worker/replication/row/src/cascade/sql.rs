@@ -7,7 +7,6 @@
 //! the foreign key, `parents` are its values in the rows to change, and `reads` are the columns
 //! that the next level of the cascade references.
 //!
-//! A *cursor* is a further condition that narrows the statements for one parent with many children.
 //! `link.comparisons` has the source's and the target's collation for each key column that they may
 //! compare differently; an `Agreement` then says for which strings a match in the target is also
 //! one in the source.

@@ -11,9 +11,8 @@
 //!
 //! For example, deleting customer 1 begins with a step for `orders` with the parents `[[1]]`. It
 //! reads the ids 10 and 11, and `found` queues a step for `items` with the parents `[[10], [11]]`.
-//! An *owner* is a shard here: a *record* in `dm_row_owner` names the shard of an unmarked table's
-//! row if its parent row cannot. A *cursor* narrows the repeated statements for one parent's
-//! children.
+//! An owner is a shard here: a record in `dm_row_owner` names the shard of an unmarked table's row
+//! if its parent row cannot.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

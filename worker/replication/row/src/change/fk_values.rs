@@ -3,7 +3,7 @@
 //! and a cascade may swap places in a batch.
 //!
 //! For example, the INSERT of an order with `customer_id = 3` is independent of the cascade that
-//! deletes the orders of customer 1. A *link* is a foreign key with CASCADE or SET NULL.
+//! deletes the orders of customer 1.
 //!
 //! If anything is uncertain, the change gets no [`FkValues`], and keeps its position in the batch.
 

@@ -1,18 +1,15 @@
-//! Keeps track of the shard to which a child row belongs, in a merged table that has no column with
-//! the name of the shard (an *unmarked* table).
+//! Keeps track of the shard to which a child row belongs, in an unmarked table.
 //!
 //! A cascade of one shard, such as `DELETE FROM orders WHERE customer_id = 7`, must not change the
 //! rows of another shard. It relies on this invariant: a child row in the target belongs to the
-//! shard that has its parent row there, unless the meta table `dm_row_owner` *records* another
-//! shard for it (internals/shard-merge.md, "Cascades in merged tables"). This module maintains the
+//! shard that has its parent row there, unless the meta table `dm_row_owner` records another shard
+//! for it (internals/shard-merge.md, "Cascades in merged tables"). This module maintains the
 //! invariant:
 //!
 //! - A parent row and its children get a common conflict key. So a child never commits before its
 //!   parent, which the target may still refuse as a duplicate of another shard's row.
 //! - The shard of a child that the source wrote without foreign key checks is recorded, because
 //!   that child may have no parent. The record is *forgotten* (deleted) together with the row.
-//!
-//! A *link* is a foreign key with CASCADE or SET NULL.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

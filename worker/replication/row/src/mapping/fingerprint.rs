@@ -1,4 +1,4 @@
-//! A *fingerprint* is a hash of a row's exact values, which both the target and DM can compute. It
+//! A fingerprint is a hash of a row's exact values, which both the target and DM can compute. It
 //! stands in for the key of a row that has none.
 //!
 //! Each value is first *encoded* as text, and the encodings are joined with commas and hashed. For

@@ -1,5 +1,5 @@
-//! Combines several changes of one row within a batch into one *operation*, so that the target
-//! writes the row only once.
+//! Combines several changes of one row within a batch into one operation, so that the target writes
+//! the row only once.
 //!
 //! - An INSERT and an UPDATE become an INSERT of the final values.
 //! - Two UPDATEs become one.

@@ -1,8 +1,7 @@
 //! Changes many rows that have no usable key with two table scans, instead of one for each row.
 //!
-//! Such a table may contain identical rows. The stored rows that equal a before image are its
-//! *copies*. Suppose that the table has the row A three times and the row B once, and that a batch
-//! deletes one A and updates B to C:
+//! Such a table may contain identical rows. Suppose that the table has the row A three times and
+//! the row B once, and that a batch deletes one A and updates B to C:
 //!
 //! 1. The first scan locks and counts the copies: three of A, and one of B.
 //! 2. The changes are replayed on these counts in memory, in their order. Two of A, none of B and

@@ -2,10 +2,10 @@
 //! parent rows.
 //!
 //! Changes that trigger the same referential actions, such as the DELETEs of one table, have the
-//! same *class*. The groups run in *stages*: each stage has one group for each class, followed by
-//! one group for the changes that do not cascade. A change joins the earliest group of its class
-//! that does not run before any change on which it depends. A `Link` is a foreign key with CASCADE
-//! or SET NULL. The rules and their reasons are in internals/batches.md, "Parents that share a
+//! same class. The groups run in stages: each stage has one group for each class, followed by one
+//! group for the changes that do not cascade. A change joins the earliest group of its class that
+//! does not run before any change on which it depends. A `Link` is a foreign key with CASCADE or
+//! SET NULL. The rules and their reasons are in internals/batches.md, "Parents that share a
 //! cascade".
 //!
 //! For example, take a batch that deletes customer 1, inserts an order of customer 3, and deletes
@@ -13,8 +13,8 @@
 //! one group of stage 0, and the INSERT follows in the same stage. Had the order belonged to
 //! customer 2, the second DELETE would depend on it, and would have to wait for stage 1.
 //!
-//! The *slot* of a group is its stage and class. The *floor* of a change is the last slot on which
-//! it depends.
+//! The slot of a group is its stage and class. The *floor* of a change is the last slot on which it
+//! depends.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

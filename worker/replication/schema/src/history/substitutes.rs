@@ -1,9 +1,8 @@
 //! Relates source columns to their possible forms in the target, in both directions.
 //!
-//! The target may use a *substitute* for a type or collation that it lacks, such as `CHAR(36)` for
-//! MariaDB's `UUID`. So a difference between two columns proves a schema change only if neither DDL
-//! translation nor a dump explains it. When in doubt, these rules assume that the target's column
-//! may have been created from the source's.
+//! The target may have substitutes for types and collations. So a difference between two columns
+//! proves a schema change only if neither DDL translation nor a dump explains it. When in doubt,
+//! these rules assume that the target's column may have been created from the source's.
 //!
 //! Throughout, `there` is the target's column or type, `own` is the source's, and `server` is the
 //! target server.

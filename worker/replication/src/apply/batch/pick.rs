@@ -3,9 +3,9 @@
 //! Transactions are taken in ascending order until the batch has enough rows. A transaction is
 //! never split, so a batch may be larger than requested.
 //!
-//! A transaction that is not ready is a *follower* if all that it waits for is already in the
-//! batch, and may then be taken too. For example, if transactions 1, 2 and 3 update the same row,
-//! only 1 is ready. Once 1 is taken, 2 is a follower, and then 3.
+//! A transaction that is not ready is a follower if all that it waits for is already in the batch,
+//! and may then be taken too. For example, if transactions 1, 2 and 3 update the same row, only 1
+//! is ready. Once 1 is taken, 2 is a follower, and then 3.
 //!
 //! When many rows wait, batches grow, because a row costs the target about half as much in a large
 //! transaction as in a small one. A *chain* such as 1, 2, 3 can use only one applier, so no other

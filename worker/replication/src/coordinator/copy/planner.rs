@@ -3,11 +3,8 @@
 //! The tables of a foreign-key group are copied together. A schema has a row in `dm_table_stream`
 //! too while its DDL, such as `DROP DATABASE`, waits for tables that are behind.
 //!
-//! A *row* (`TableStream`) is a detached table's entry there, and its *partners* are the tables
-//! that must resume with it, or that it waits for. To *mark* a table is to give it the state
-//! `Copy`. An *added* table is new to the task. An *automatic* copy (`is_to_recreate`) is one that
-//! DM has scheduled in place of a DDL. A *repair* is a copy of a table that differed from its
-//! source after a DDL generated values. A *tool table* belongs to gh-ost or a similar tool.
+//! To mark a table is to give it the state `Copy`. An *added* table is new to the task. An
+//! *automatic* copy (`is_to_recreate`) is one that DM has scheduled in place of a DDL.
 
 use std::{cell::LazyCell, collections::BTreeSet};
 

@@ -5,9 +5,7 @@
 //!
 //! A candidate *fits* if it has the definition of a member, a shard that is replicated already, or
 //! the one with which it has left. *Migrations* are the application's scripts that build a new
-//! shard's tables with a series of DDLs. An *unlogged* table was created without a statement in the
-//! binlog. A *rejoin* is the join of a former member that has given up its rows. The *catalog* is
-//! the source's list of tables.
+//! shard's tables with a series of DDLs.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,5 @@
 //! The planner's input from the source and the target, and the stored shards with whose table
 //! definitions a candidate is compared.
-//!
-//! A merged table is *vacated* if all its shards have left.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

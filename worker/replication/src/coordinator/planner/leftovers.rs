@@ -1,7 +1,5 @@
 //! Decides what the *leftover* rows of departed shards mean for a present one: whether they may
 //! have its keys, and whether it waits until they are swept.
-//!
-//! A departure's *mark* is the values of the extracted columns that only its shard's rows have.
 
 use dm_fence::{
     Mutant,

@@ -1,5 +1,5 @@
-//! Plans a *rejoin*: a member that cannot continue gives up its rows, and is copied again as a
-//! candidate. This rule ends the cycles of waits that pass through a duplicate key.
+//! Plans the rejoin of a member that cannot continue. This rule ends the cycles of waits that pass
+//! through a duplicate key.
 //!
 //! For example, a sweep never deletes a key that a member has in its source, and waits for every
 //! member. So a member that has met the leftover row of one of its own keys would wait for ever. A

@@ -1,7 +1,6 @@
 //! Determines what each table waits for that is not simply replicated by the main stream.
 //!
-//! A `row` is here a table's stored state. A *partner* is a table that must resume in the same
-//! stream, because a foreign key or a DDL connects the two.
+//! A `row` is here a table's stored state.
 
 use std::{collections::BTreeMap, time::Duration};
 

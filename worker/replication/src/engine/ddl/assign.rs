@@ -2,11 +2,11 @@
 //!
 //! A multi-table DDL such as `RENAME TABLE a TO b, c TO a` is never split. A stream that applies
 //! only some of its tables suspends them, and all resume together as partners in one catch-up
-//! stream. Likewise, a table's DDL waits for a schema that is *behind*, that is, detached from this
+//! stream. Likewise, a table's DDL waits for a schema that is behind, that is, detached from this
 //! stream at an earlier position.
 //!
-//! *Partners* are detached tables that may only resume together. A *loose parent* is the parent of
-//! a new foreign key that the target does not check, and whose cascades DM does not replay.
+//! A *loose parent* is the parent of a new foreign key that the target does not check, and whose
+//! cascades DM does not replay.
 
 mod parent_names;
 mod schema_owner;

@@ -5,9 +5,6 @@
 //! `dm_table_stream` row of a table that is a candidate already, because that row belongs to the
 //! coordinator.
 //!
-//! A *member* is a table that is replicated, as opposed to a candidate, which still waits for its
-//! copy.
-//!
 //! `event.instead` is set if an operator has skipped or replaced the statement, and
 //! `event.rewritten` if it is that of an online schema change tool. A DDL `was_committed` if the
 //! stream has applied it before a restart.

@@ -4,10 +4,9 @@
 //! The source table definitions change at once, in binlog order; the target changes when the
 //! committer runs the work. Nothing here waits, because these effects cannot be repeated.
 //!
-//! The *committer* orders that work by the resources that it `uses`, with shared or exclusive
-//! access, and gives it to the appliers. `plan.parts` are the statements for the target;
-//! `plan.followed` are the source's pieces, whether or not the target executes them. An *earlier
-//! run* is this stream before a restart.
+//! The committer orders that work by the resources that it `uses`, with shared or exclusive access,
+//! and gives it to the appliers. `plan.parts` are the statements for the target; `plan.followed`
+//! are the source's pieces, whether or not the target executes them.
 
 mod departures;
 mod exchange;

@@ -2,7 +2,7 @@
 //! For example, `DROP TABLE t1` must not drop a target table that also holds the rows of `t2`.
 //!
 //! A stream knows its own tables from the binlog, and the others from what their streams have
-//! stored. For a table that is *behind* this position, existence is still unknown and earlier rows
+//! stored. For a table that is behind this position, existence is still unknown and earlier rows
 //! are outstanding. The DDL waits for such a table, unless the target is shared anyway. CREATE
 //! TABLE waits by the same rule, so that a delayed DDL cannot empty the target after the new
 //! table's rows have arrived.

@@ -12,9 +12,6 @@
 //! `Uncertainty::Translation` stops the run at the DDL. `Uncertainty::Result` lets it execute, but
 //! leaves the table's definition unknown, to be looked up at its next row. A table name with an
 //! empty table part stands for a database's defaults.
-//!
-//! An *answer* is the result of one lookup in the source: the current definition (`now`), and the
-//! table's later DDL (`table_history`). A *run* lasts from a start of the stream until it stops.
 
 mod ignored_drops;
 mod lost_foreign_keys;

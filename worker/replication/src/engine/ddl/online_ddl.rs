@@ -3,11 +3,8 @@
 //!
 //! This module looks up the table definitions that a swap needs, and tracks the tool tables.
 //!
-//! An *undo* is kept in case the tool swaps the original table back, and is discarded once either
+//! An undo is kept in case the tool swaps the original table back, and is discarded once either
 //! table changes.
-//!
-//! The *tool tables* of a table `t` are its ghost, such as `_t_gho`, and the name that the original
-//! gets, such as `_t_del`. The *swap* is the RENAME that puts the ghost in the place of `t`.
 
 use std::{collections::BTreeMap, sync::Arc};
 

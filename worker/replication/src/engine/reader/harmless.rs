@@ -1,6 +1,6 @@
 //! Finds the transactions that the MySQL source has created itself, and that change no migrated
-//! table. On a replica they are *errant*: its primary lacks their GTIDs. Since they are harmless,
-//! they need not prevent a failover of the task to a server that lacks them ([`dm_fence::errant`]).
+//! table. On a replica they are errant. Since they are harmless, they need not prevent a failover
+//! of the task to a server that lacks them ([`dm_fence::errant`]).
 //!
 //! Only the events and the block-allow list decide. It does not matter whether this stream applies
 //! a change, because a copy, another stream or an earlier run may have brought it to the target.

@@ -3,7 +3,7 @@
 //!
 //! The driver reads the COMMIT's file from its beginning, then older files one by one, and gives
 //! every event to a [`PrepareSearch`]. The search also keeps the other transactions that are
-//! *undecided* (prepared, but neither committed nor rolled back) at that COMMIT, to save further
+//! undecided (prepared, but neither committed nor rolled back) at that COMMIT, to save further
 //! searches. An XID can be reused, so a PREPARE counts only if no COMMIT or ROLLBACK of that XID
 //! lies in between.
 

@@ -12,9 +12,8 @@
 //! not depend on filters.
 //!
 //! While a table is being copied, the target holds only its covered ranges (`HeldRows`), and a
-//! `Locator` determines whether a key lies in them. A *parent* is a table whose changes cascade; a
-//! *walk* is the plan that replays one row's cascades in the target. To *count* a row is to add it
-//! to the size of the current slice.
+//! `Locator` determines whether a key lies in them. A *parent* is a table whose changes cascade. To
+//! *count* a row is to add it to the size of the current slice.
 
 mod cascades;
 mod mapper;

@@ -5,10 +5,8 @@
 //! so the definitions of all tables that may have foreign keys are looked up before the first
 //! update or delete.
 //!
-//! A *link* is one foreign key with a cascading action, from its parent to its child. A link is
-//! *unmarked* if its child is a shard, and no column of the merged table says which shard a row
-//! belongs to. Its cascade could then change another shard's rows (internals/batches.md, "Cascades
-//! into merged tables").
+//! A link may lead into an unmarked table. Its cascade could then change another shard's rows
+//! (internals/batches.md, "Cascades into merged tables").
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -3,7 +3,7 @@
 //! For example, rows logged after `ALTER TABLE t ADD c INT` can be mapped to target columns only
 //! once the ALTER has finished and the new definition has been read.
 //!
-//! To *complete* a postponed transaction is to decode and map those rows.
+//! To complete a postponed transaction is to decode and map those rows.
 
 use std::{collections::VecDeque, sync::Arc};
 

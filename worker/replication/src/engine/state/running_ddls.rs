@@ -1,8 +1,7 @@
 //! Tracks the DDLs that were read but are not committed yet, and the resources that each changes.
 //! The reader must not rely on the target's definition of those until the DDL commits.
 //!
-//! A *resource* stands for a target table or database. A transaction uses it with shared or
-//! exclusive access, as with a metadata lock.
+//! A transaction uses a resource with shared or exclusive access, as with a metadata lock.
 
 use std::collections::{BTreeMap, BTreeSet};
 

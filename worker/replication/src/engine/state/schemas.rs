@@ -1,12 +1,11 @@
 //! Holds the routes and the source and target table definitions at the current binlog position.
 //!
-//! This code does no I/O. A missing definition becomes a *question*, a command for the driver. The
+//! This code does no I/O. A missing definition becomes a question, a command for the driver. The
 //! caller gets a [`Blocked`], and handles its event again when the reply arrives.
 //!
-//! The source's *answer* for a table is its current definition with the DDL logged since a
-//! position, from which the definition at that position is derived. The `catalog` caches routes,
-//! target definitions and column mappings; `table_defs` holds the tracked definitions of the
-//! source.
+//! The source's answer for a table is its current definition with the DDL logged since a position,
+//! from which the definition at that position is derived. The `catalog` caches routes, target
+//! definitions and column mappings; `table_defs` holds the tracked definitions of the source.
 
 use std::{
     collections::{BTreeSet, VecDeque},

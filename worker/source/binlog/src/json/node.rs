@@ -9,7 +9,7 @@
 //! 4. the keys and values to which the offsets point.
 //!
 //! Offsets count from the container's start. Numbers of elements, sizes and offsets have 2 bytes in
-//! the *small* format, and 4 in the *large* one.
+//! the small format, and 4 in the *large* one.
 //!
 //! `worker/source/binlog/tests/recorded.rs` decodes documents of both formats from a real server.
 

@@ -1,7 +1,7 @@
 //! Prints MySQL's binary JSON, as found in row events, as the text that the server itself would
 //! return. Replication writes this text to the target.
 //!
-//! An *opaque* scalar is a SQL value without a JSON type, such as a DECIMAL or a DATE.
+//! An opaque scalar is a SQL value without a JSON type, such as a DECIMAL or a DATE.
 //!
 //! `worker/source/binlog/tests/recorded.rs` compares the text with the results of SELECT.
 

@@ -5,8 +5,7 @@
 //! releases a lock whose holder stalls.
 //!
 //! The lock, `FLUSH TABLES WITH READ LOCK` or `LOCK TABLES … READ`, lets several connections start
-//! the same snapshot at a known binlog position. *Blockers* are the sessions that it would wait
-//! for.
+//! the same snapshot at a known binlog position. Blockers are the sessions that it would wait for.
 //!
 //! A short `lock_wait_timeout` alone is not enough: it applies to each table separately, and a
 //! FLUSH TABLES that has timed out still blocks tables. For the former, see `lock_wait_timeout` in

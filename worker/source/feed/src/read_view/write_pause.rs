@@ -3,7 +3,7 @@
 //!
 //! `FLUSH TABLES WITH READ LOCK` first requests the global read lock, and flushes the tables only
 //! once it has that lock. Only the flush blocks readers. While the request waits, new write
-//! statements queue behind it, but transactions can still commit. So one connection, the *holder*,
+//! statements queue behind it, but transactions can still commit. So one connection, the holder,
 //! runs a statement that counts as a write and keeps the request of a second connection waiting.
 //! The commits in progress end, the snapshots begin, and the request is withdrawn.
 //!

@@ -1,8 +1,7 @@
 //! Which files the relay log has, and which of them holds a binlog position.
 //!
-//! A *subdirectory* is a gapless series of one server's files. A new one begins after a failover of
-//! the source, and when the source no longer has the end of the last one, or has changed the base
-//! name of its files.
+//! A new subdirectory begins after a failover of the source, and when the source no longer has the
+//! end of the last one, or has changed the base name of its files.
 //!
 //! Files can be ordered by their numbers only if they have the same base name; otherwise `try_cmp`
 //! returns `None`. `start_of` is the position of a file's first event. `meta.stored` is the

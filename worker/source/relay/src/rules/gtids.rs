@@ -3,7 +3,7 @@
 //! `contains_all_slave_gtid` in MariaDB's `sql/sql_repl.cc`.
 //!
 //! A file's header has `previous`, the GTIDs that were logged before the file. After a failover,
-//! the relay log also has the files of *former* servers.
+//! the relay log also has the files of former servers.
 
 use dm_binlog::{Body, Decoder, EventType, Header};
 use dm_model::{

@@ -1,8 +1,7 @@
 //! The names in a relay log, and the contents of `relay.meta`. Both follow the original DM.
 //!
-//! A relay log has numbered *subdirectories*, each with consecutive binlog files of one server and
-//! a `relay.meta`. A new one begins when the files cannot be continued, for example after a
-//! failover.
+//! A relay log has numbered subdirectories, each with consecutive binlog files of one server and a
+//! `relay.meta`. A new one begins when the files cannot be continued, for example after a failover.
 
 use dm_model::{BinlogPosition, Flavor, GtidSet, Location};
 use serde::{Deserialize, Serialize};

@@ -6,8 +6,7 @@
 //! closed file without one is known to be truncated.
 //!
 //! The relay log's writer stores these bytes. `Mirror` is unrelated to dm-proxy's mirror, and
-//! `Chunk` to the chunks of a full copy. An *artificial* event is one that was generated for the
-//! stream, and is not in the source's file.
+//! `Chunk` to the chunks of a full copy.
 
 use bytes::Bytes;
 use dm_binlog::{Body, Decoder, EventType, Header};

@@ -1,8 +1,8 @@
 //! The names of a binlog file's objects in a bucket, and the search among them.
 //!
-//! A *segment* `file/start-end` has the events between two offsets. A quiet source adds one every
+//! A segment `file/start-end` has the events between two offsets. A quiet source adds one every
 //! five seconds, so a file can have 100,000, and a listing returns them in pages of 1,000. The
-//! empty *marker* `file.end-size` beside the folder gives the size of a complete file. Earlier
+//! empty marker `file.end-size` beside the folder gives the size of a complete file. Earlier
 //! releases write no markers, and ignore them.
 
 /// The largest offset that the twelve digits of a name can hold.

@@ -1,6 +1,6 @@
-//! Binlog files in object storage, which cannot append. A file is a series of *segments*, each with
-//! complete events, and gets a *marker* with its size when it is complete (`rules/segments.rs`).
-//! The segments of two writers may overlap, and agree where they do.
+//! Binlog files in object storage, which cannot append. A file is a series of segments, each with
+//! complete events, and gets a marker with its size when it is complete (`rules/segments.rs`). The
+//! segments of two writers may overlap, and agree where they do.
 //!
 //! Segments are listed only when they are needed, so that loading does not wait for all of them.
 

@@ -1,7 +1,5 @@
 //! Reads the planner's `Inspection`: the source's catalog, and what all sources have stored in the
 //! target about their shards. It decides and writes nothing, and runs beside the streams.
-//!
-//! A merged table is *vacated* if all its shards have left.
 
 use std::collections::BTreeSet;
 

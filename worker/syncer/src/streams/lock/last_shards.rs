@@ -1,6 +1,6 @@
 //! Cleans up after the last shard of a merged table has left, in a reconciled task.
 //!
-//! An *inspection* reads the meta tables from time to time. If the rows of all former shards have
+//! An inspection reads the meta tables from time to time. If the rows of all former shards have
 //! been swept, the next report asks the lock to drop the table. If the shards were renamed into
 //! another merged table, foreign keys that still reference the old one are altered to reference the
 //! new one. Both run in the background, and a failure does not pause the subtask.

@@ -1,11 +1,10 @@
 //! Reports this source's copies of reference tables that give a referenced id another unique value
 //! than the target. Their shards' child rows mean something else there.
 //!
-//! A new shard fills its copy some time after it has created it, so each copy is compared at
-//! doubling intervals. This is an early warning; the cutover makes its own comparison.
+//! A new shard fills its reference copy some time after it has created it, so each copy is compared
+//! at doubling intervals. This is an early warning; the cutover makes its own comparison.
 //!
-//! A *copy* here is a shard's own instance of a reference table, which is not migrated. For
-//! example, id 3 is `'EUR'` in the copy and `'USD'` in the target.
+//! For example, id 3 is `'EUR'` in the copy and `'USD'` in the target.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

@@ -1,6 +1,6 @@
 //! Lists the tables of one source that are routed to reference tables.
 //!
-//! Each is the origin, or a *copy*: a shard's own instance of the table, which is not migrated.
+//! Each is the origin, or a reference copy.
 
 use dm_config::SubtaskConfig;
 use dm_copies::Located;

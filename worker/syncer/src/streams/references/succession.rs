@@ -3,8 +3,7 @@
 //! An entry of `reference-tables` has one origin, so a successor must fit all its tables. The table
 //! copy checks that again before it changes a row.
 //!
-//! An *orphan* is here a reference table without an origin, not a child row. A *copy*
-//! (`Role::Copy`) is the same table in a shard that is not the origin. The *successor* is the
+//! An orphan is here a reference table without an origin, not a child row. The successor is the
 //! database whose copies become the new origins (internals/table-copy.md, "Reference tables").
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,8 +3,7 @@
 //!
 //! This is part of a rollback by comparison, which gives the former source (`source`) the target's
 //! rows. A `Digest` sums the row hashes of a chunk in *buckets*, so that a chunk with too many keys
-//! for the memory can be read again for a few buckets at a time. *Kept* columns are those of the
-//! former source that the target does not supply.
+//! for the memory can be read again for a few buckets at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 

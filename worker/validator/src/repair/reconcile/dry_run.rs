@@ -7,10 +7,9 @@
 //! every pass makes a dry run over all tables first.
 //!
 //! This is part of a rollback by comparison, which gives the former source (`source`) the target's
-//! rows. A *pass* is one run over all tables, and `Mode::Compare` is the one that only measures,
-//! for the rollback's plan. A table's `relaxations` are the ALTER TABLE clauses that will run in
-//! the former source before its rows are repaired. A *lane* is one pair of reading connections;
-//! lanes work in parallel.
+//! rows. `Mode::Compare` is the pass that only measures, for the rollback's plan. A table's
+//! `relaxations` are the ALTER TABLE clauses that will run in the former source before its rows are
+//! repaired.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

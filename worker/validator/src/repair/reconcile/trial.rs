@@ -7,9 +7,9 @@
 //! temporary tables, see `read_only` in the MySQL manual, "Server System Variables".
 //!
 //! This runs while a rollback by comparison is planned, so that such rows are known before anything
-//! is written. `source` is the former source, and the *real* table is its table that the repair
-//! would write to. The `relaxations` are the ALTER TABLE clauses that will run there before the
-//! repair. A table is `untried`, with a reason, if the trial is impossible or incomplete.
+//! is written. `source` is the former source, and the real table is its table that the repair would
+//! write to. The `relaxations` are the ALTER TABLE clauses that will run there before the repair. A
+//! table is `untried`, with a reason, if the trial is impossible or incomplete.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -12,10 +12,8 @@
 //! same row of `dm_repair_fence`.
 //!
 //! This is part of a rollback by comparison, which gives the former source (`source`) the target's
-//! rows. The *dry run* has found the suspects before. *Kept* columns are those of the former source
-//! that the target does not supply, so a row that is deleted and inserted again must carry them
-//! over. A *large loss* would delete or overwrite most of a table, and needs the operator's
-//! consent.
+//! rows. The *dry run* has found the suspects before. A row that is deleted and inserted again must
+//! carry its kept columns over.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,11 +1,11 @@
-//! Keeps an applier waiting for its DDL after its binlog reader has stopped.
-//! Such an applier is *left behind*, and never writes again.
+//! Keeps an applier waiting for its DDL after its binlog reader has stopped. Such an applier is
+//! left behind, and never writes again.
 //!
 //! MariaDB aborts a statement that waits for a metadata lock when its client disconnects
 //! (`MDL_context::acquire_lock` in `sql/mdl.cc`). And only the client learns why a statement
 //! failed, or whether one ran that leaves the table definition unchanged. So the applier keeps its
-//! connection until the response arrives, and stores it for the applier that *adopts* (takes over)
-//! the DDL. The key is the UUID of the DDL's intent.
+//! connection until the response arrives, and stores it for the applier that adopts the DDL. The
+//! key is the UUID of the DDL's intent.
 
 use std::{
     collections::BTreeMap,

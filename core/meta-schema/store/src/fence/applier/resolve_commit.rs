@@ -2,8 +2,8 @@
 //!
 //! Every transaction of an applier increments `row_version` in its progress row in the target, and
 //! stores a checksum there. So the applier reconnects, kills the old connection, and locks and
-//! reads that row. It then commits a *fencing write*, an UPDATE that increments the version again,
-//! so that the old transaction cannot commit later.
+//! reads that row. It then commits a fencing write, an UPDATE that increments the version again, so
+//! that the old transaction cannot commit later.
 //!
 //! [`dm_fence::classify_unknown_commit`] gives the verdict. It is valid only after the fencing
 //! write's own COMMIT was acknowledged.

@@ -3,9 +3,8 @@
 //! This is shown to users, and extends the time limit of a cascade. What the target does not report
 //! is left out.
 //!
-//! MySQL and MariaDB show the statement in the processlist. TiDB runs it as a *job* in a
-//! cluster-wide queue. A *step that writes rows* is an INSERT or DELETE that DM executes as part of
-//! a DDL.
+//! MySQL and MariaDB show the statement in the processlist. TiDB runs it as a job in a cluster-wide
+//! queue. A *step that writes rows* is an INSERT or DELETE that DM executes as part of a DDL.
 //!
 //! On TiDB, `responsive_prefix` selects the `cluster_` tables, which cover all tidb-servers, unless
 //! one of those servers hangs.

@@ -1,10 +1,10 @@
 //! Sends a DDL in one multi-statement packet that has no effect if another worker has taken over,
 //! however late it arrives: `BEGIN; fence; check; mark the intent as sent; DDL`.
 //!
-//! The *check* raises an error if the fence matched no row. The DDL's implicit commit commits
-//! both UPDATEs before it runs. `GET_LOCK` shows other workers that it is still running.
+//! The check raises an error if the fence matched no row. The DDL's implicit commit commits both
+//! UPDATEs before it runs. `GET_LOCK` shows other workers that it is still running.
 //!
-//! A *step* that reads or writes rows ends with `; COMMIT`, and also runs after the fence's commit;
+//! A step that reads or writes rows ends with `; COMMIT`, and also runs after the fence's commit;
 //! [`row_step`] has the rules for one that writes. The statement's text enters the packet only as a
 //! [`SingleStatement`].
 //!

@@ -1,7 +1,7 @@
 //! Follows a DDL on a second connection while its own connection waits for the answer.
 //!
 //! This only feeds the status display, so the loop reconnects after any error. `sent` is the DDL's
-//! intent. TiDB runs DDL as a *job*, except for a *row step*, which is DML.
+//! intent. TiDB runs DDL as a job, except for a row step, which is DML.
 
 use std::time::Duration;
 

@@ -6,7 +6,7 @@
 //! each of which stands for a target table and a key.
 //!
 //! DM replays a shard's cascades in the merged table, and must change only the child rows of that
-//! shard. The *owner* of a row is here the shard that it came from, not a worker.
+//! shard. The owner of a row is here the shard that it came from, not a worker.
 
 use dm_model::{TableName, quoting::literal};
 

@@ -4,8 +4,6 @@
 //! stops the applier. A row step commits only while its intent is `sent`.
 //!
 //! Most functions only build statements, which the caller executes. Stream 0 is the main stream.
-//! The *control stream* reads no binlog: its progress rows fence the moves of tables between
-//! streams.
 
 use dm_fence::{ProgressRow, ReadPoint, SequenceNumber, Slicing, StreamId};
 use dm_model::{TableName, quoting::literal};

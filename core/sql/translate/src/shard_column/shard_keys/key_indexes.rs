@@ -6,8 +6,6 @@
 //! columns, because shards may name their foreign keys differently.
 //!
 //! A plain index stays extended after its foreign key is dropped. It still serves the same queries.
-//!
-//! A key is *extended* if the target has it with the shard column as its last part.
 
 use dm_ddl::{
     Editor, Error, Piece,

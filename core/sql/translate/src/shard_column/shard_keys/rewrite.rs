@@ -4,9 +4,7 @@
 //! A `run` is a range of token indexes. `add` is `"ADD "` for a clause of an ALTER, and empty
 //! within a list.
 //!
-//! The *extended* definition is that of a merged table with its shard column, which is appended to
-//! each unique key and to each foreign key within one shard. A foreign key to another shard is left
-//! out.
+//! A foreign key to another shard is left out.
 
 use std::{collections::BTreeMap, ops::Range};
 

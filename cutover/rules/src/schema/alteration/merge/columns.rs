@@ -5,7 +5,6 @@
 //! `former` and `current` are the former source's and the target's now; `translation` is `current`
 //! in the former source's dialect; and `wanted` is the result.
 //!
-//! A *substitute* is a type or collation that the target has because it lacks the source's.
 //! `returned` is the translated column with the source's type or collation in place of a
 //! substitute.
 

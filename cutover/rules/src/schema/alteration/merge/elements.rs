@@ -1,13 +1,12 @@
 //! Merges the indexes, foreign keys and CHECK constraints.
 //!
-//! This computes those *elements* for the former source in a rollback. A table has these
-//! definitions: `original` and `migrated` are the source's and the target's at the cutover;
-//! `former` and `current` are the former source's and the target's now; `translation` is `current`
-//! in the former source's dialect; and `wanted` is the result.
+//! This computes those elements for the former source in a rollback. A table has these definitions:
+//! `original` and `migrated` are the source's and the target's at the cutover; `former` and
+//! `current` are the former source's and the target's now; `translation` is `current` in the former
+//! source's dialect; and `wanted` is the result.
 //!
-//! The *twin* of an original element is its migrated version. The report has *losses* (stored
-//! values are destroyed), *omissions* (a change of the target is left out) and *deviations* (it
-//! returns in another form).
+//! The twin of an original element is its migrated version. The report lists losses, omitted
+//! changes and deviations.
 
 use dm_ddl::table::{ForeignKey, IndexOn};
 

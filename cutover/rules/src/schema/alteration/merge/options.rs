@@ -4,9 +4,6 @@
 //! `original` and `migrated` are the source's and the target's at the cutover; `former` and
 //! `current` are the former source's and the target's now; `translation` is `current` in the former
 //! source's dialect; and `wanted` is the result.
-//!
-//! In the report, an *omission* is a change of the target that is left out, and a *deviation* one
-//! that returns in another form.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,5 @@
 //! A cutover that has begun: its state with the downtime clock, what it needs from a person, and
 //! its steps.
-//!
-//! A *late write* is a write to the former primary after the commit point.
 
 use dm_cutover_machine::options::{BlockKind, TrafficCommand};
 use dm_model::human::{UNKNOWN, millis};

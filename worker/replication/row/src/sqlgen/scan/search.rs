@@ -1,5 +1,5 @@
-//! Generates the SQL that counts and deletes the *copies* of before images, that is, the stored
-//! rows with the same fingerprint (`mapping/fingerprint.rs`).
+//! Generates the SQL that counts and deletes the copies of before images, that is, the stored rows
+//! with the same fingerprint (`mapping/fingerprint.rs`).
 //!
 //! Only the fingerprint decides which rows are copies. The other conditions of a statement let the
 //! target use an index, and spare it the hashing of most rows.
@@ -7,12 +7,12 @@
 //! First, the target computes those parts of the fingerprints that DM cannot predict. Then the
 //! copies are counted in one of three ways (`Extent`):
 //!
-//! - A table without an index is first searched at its *head*, the first rows of its clustered
-//!   index, because applications that purge a table delete its oldest rows. If the head has all
-//!   before images, the rest is never read.
-//! - In a table with an index, the target returns the fingerprints of the *candidates*, the rows
-//!   with the same index entries as the images. The worker counts them, which costs the target a
-//!   quarter of a GROUP BY.
+//! - A table without an index is first searched at its head, the first rows of its clustered index,
+//!   because applications that purge a table delete its oldest rows. If the head has all before
+//!   images, the rest is never read.
+//! - In a table with an index, the target returns the fingerprints of the candidates, the rows with
+//!   the same index entries as the images. The worker counts them, which costs the target a quarter
+//!   of a GROUP BY.
 //! - If the head lacks images or there are too many candidates, the target counts with GROUP BY.
 
 mod absence;

@@ -8,8 +8,7 @@
 //! one.
 //!
 //! `named.loose_parents` are the parents of the DDL's new foreign keys, if the target does not
-//! check those keys and DM does not replay their cascades. *Partners* are suspended tables that may
-//! only resume together.
+//! check those keys and DM does not replay their cascades.
 
 use dm_fence::StreamId;
 use dm_model::TableName;

@@ -5,8 +5,7 @@
 //! together. A catch-up stream decides only after the main stream has passed the DDL, because only
 //! then does it know all tables that left the main stream earlier.
 //!
-//! A schema is tracked under a table name with an empty table part. The *partners* of a suspended
-//! table or schema are those that it waits for, or that must resume in the same stream.
+//! A schema is tracked under a table name with an empty table part.
 //!
 //! DROP DATABASE cannot be sent at once, because the last changes of a lagging table still matter
 //! if it is renamed out of the schema, or named in CREATE TABLE … LIKE. If each stream dropped only

@@ -2,8 +2,8 @@
 //!
 //! For example, `DROP TABLE orders_1` is not executed, because other shards use the merged table.
 //! The DDL's transaction stores a departure instead, and if that is `Pending`, a sweep deletes the
-//! shard's rows later. The departure's *mark* is the values of the extracted columns that identify
-//! these rows. It is empty if there are no such columns.
+//! shard's rows later. The departure has the mark of these rows, which is empty without extracted
+//! columns.
 
 use std::collections::BTreeSet;
 

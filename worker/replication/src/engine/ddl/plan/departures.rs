@@ -4,9 +4,6 @@
 //! Other shards use the target table, so the statement is omitted, and a [`Departure`] is committed
 //! instead. The new name of a renamed shard becomes a candidate, which is copied. At an EXCHANGE
 //! PARTITION the stream stops, because the shard may only leave if DM may delete its rows.
-//!
-//! A shard's *mark* is the values of the extracted columns that identify its rows in the merged
-//! table.
 
 use dm_ddl::{EventKind, ParseContext, Piece};
 use dm_fence::departure::{Cause, Departure, State};

@@ -1,5 +1,5 @@
-//! Translates a piece of a source DDL that passed the filters into *steps*: routed statements in
-//! the target's dialect. Fails if the translation would depend on a guessed table definition or
+//! Translates a piece of a source DDL that passed the filters into steps: routed statements in the
+//! target's dialect. Fails if the translation would depend on a guessed table definition or
 //! charset.
 //!
 //! Each step is returned as a `Part`, with the server errors that count as success (`ignorable`).

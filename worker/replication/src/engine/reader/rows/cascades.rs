@@ -1,15 +1,11 @@
 //! Plans the foreign-key actions, such as `ON DELETE CASCADE`, of a deleted or updated parent row.
 //! The binlog lacks the changes to child rows, so DM replays them itself. See [`dm_row::cascade`].
 //!
-//! The *replay* is the part of the binlog that the original DM may have applied before this task
-//! took over from it.
-//!
-//! A *link* is one foreign key with such an action, and a [`Walk`] is the plan for one parent row,
-//! which the applier executes. The tables *below* a parent are those that its cascades can reach. A
-//! link is *unmarked* if its child is a shard, and no column of the merged table names the shard of
-//! a row. The cascade is then safe only if the parent row *proves* the shard of its children,
-//! because its key is unique in the target. Otherwise it is skipped, and the children are compared
-//! with the source (internals/batches.md, "Cascades into merged tables").
+//! A [`Walk`] is the plan for one parent row, which the applier executes. The tables *below* a
+//! parent are those that its cascades can reach. A cascade into an unmarked table is safe only if
+//! the parent row proves the shard of its children, because its key is unique in the target.
+//! Otherwise it is skipped, and the children are compared with the source (internals/batches.md,
+//! "Cascades into merged tables").
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -1,8 +1,7 @@
 //! Replays the cascades of parent rows that this stream does not write.
 //!
-//! Every shard has its own *copy* of a reference table, but only the rows of one, the origin, are
-//! replicated. If `shop_2.countries` is such a copy, deleting one of its rows still cascades to
-//! `shop_2.cities`, and the target needs that change.
+//! If `shop_2.countries` is a reference copy and not the origin, deleting one of its rows still
+//! cascades to `shop_2.cities`, and the target needs that change.
 //!
 //! A copy belongs to no stream, so each stream runs the cascades into the children that it applies.
 //! The copy's DDL is not tracked either. If its rows cannot be decoded, the children are compared
