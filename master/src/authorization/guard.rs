@@ -16,7 +16,9 @@ use axum::{
     middleware::{self, Next},
     response::{IntoResponse, Redirect, Response},
 };
-use dm_access::{Denial, Identity, Role, audit::Interface, browser, forwarded::Client, session};
+use dm_access::{
+    Denial, Digest, Identity, Role, audit::Interface, browser, forwarded::Client, session,
+};
 use dm_runtime::{clock, serve::PeerNames, token};
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use tokio::time::timeout;
@@ -190,8 +192,16 @@ impl RequestHead<'_> {
         };
 
         logs_in
-            || self.bearer().is_some()
+            || self.bearer().is_some_and(|token| !self.is_needless_owner_token(token))
             || (self.head.extensions.get::<PeerNames>().is_some() && lacks_rule())
+    }
+
+    /// dmctl sends the owner token to an open cluster too. No rule is ever made for that token, so
+    /// waiting for one would only delay every answer of a master that has no leader.
+    fn is_needless_owner_token(&self, token: &str) -> bool {
+        let state = self.context.cluster.local();
+        let policy = self.context.access.policy(&state);
+        policy.is_open() && policy.settings.owner_token == Some(Digest::of(token))
     }
 
     fn check_browser(&self) -> Result<(), Denial> {
