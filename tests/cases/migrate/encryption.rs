@@ -3,11 +3,13 @@
 
 use std::{fs, path::Path, sync::Arc};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
+use dm_mysql::workaround;
 use dm_tests::{
     Server, ServerOptions, Version,
     certificates::Authority,
     cluster::{Cluster, Options},
+    pair::Pair,
     process::namespaces::{OTHER_HOST, isolated},
 };
 use nix::sys::signal::Signal;
@@ -235,6 +237,31 @@ async fn a_new_encrypted_database_of_mysql_is_encrypted_after_a_resume() -> Resu
     ensure!(!has_secret(&fs::read(shop.target.dir().join("data/shop/cards.ibd"))?));
 
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mysql_without_a_key_takes_an_encrypted_table_once_it_has_a_keyring() -> Result<()> {
+    const NO_KEY: u16 = 3185;
+
+    let keys = tempfile::tempdir()?;
+    let mut pair = Pair::start(Version::MYSQL_8_0, Version::MYSQL_8_0, true).await?;
+    restart_with_key(&mut pair.source, keys.path(), &[]).await?;
+
+    let run = pair.begin().await?;
+    pair.on_source(&[
+        "CREATE DATABASE app",
+        "CREATE TABLE app.cards (id INT PRIMARY KEY) ENCRYPTION='Y'",
+        "INSERT INTO app.cards VALUES (1)",
+    ])
+    .await?;
+    let report = run.failure().await?.report;
+    let advice = workaround::of(NO_KEY).context("no workaround")?;
+    ensure!(report.workaround.starts_with(advice), "{report}");
+
+    restart_with_key(&mut pair.target, keys.path(), &[]).await?;
+    let run = pair.begin().await?;
+    pair.settle_same(&run, &["app"]).await?;
+    run.drain().await
 }
 
 #[tokio::test]

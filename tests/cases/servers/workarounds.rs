@@ -256,8 +256,9 @@ const CASES: &[Case] = &[
 fn every_workaround_has_a_case() {
     // `sync/dead_servers.rs` makes a read-only target writable, and `fence/single_statement.rs`
     // raises the limit of 1461. `batching/splits.rs` raises those of 1197 and 1969, and
-    // `migrate/connection_limits.rs` those of 1040 and 1226.
-    let elsewhere = [SYNTAX, 1015, 1461, 1197, 1969, 1040, 1226];
+    // `migrate/connection_limits.rs` those of 1040 and 1226. `migrate/encryption.rs` gives a
+    // target the keyring that 3185 asks for.
+    let elsewhere = [SYNTAX, 1015, 1461, 1197, 1969, 1040, 1226, 3185];
     let tried: Vec<_> =
         CASES.iter().map(|case| case.number).chain(elsewhere).map(workaround::of).collect();
     for number in (0..8000).filter(|number| workaround::of(*number).is_some()) {
