@@ -546,7 +546,17 @@ async fn more_computed_values_are_repaired_than_one_repair_takes() -> Result<()>
     merge.at_source(&format!("SET timestamp = 1e9; ALTER TABLE s1.t {ADD}")).await?;
     merge.target_has(TIMES, &["2001:10102"]).await?;
     merge.at_source(&format!("SET timestamp = 1.1e9; ALTER TABLE s2.t {ADD}")).await?;
-    merge.target_has(TIMES, &["2001:1", "2004:10101"]).await
+
+    // The repair takes some 200 batches, so the time limit applies to each 1,000 rows.
+    for n_rows in (1_000..=10_000).step_by(1_000) {
+        let is_reached =
+            format!("SELECT COUNT(*) >= {n_rows} FROM m.t WHERE changed > '2004-01-01'");
+        merge.target_has(&is_reached, &["1"]).await?;
+    }
+    merge.target_has(TIMES, &["2001:1", "2004:10101"]).await?;
+
+    // The first comparison has stopped at its limit, so only another one can end the check.
+    merge.synced().await
 }
 
 #[tokio::test(flavor = "multi_thread")]
