@@ -11,8 +11,8 @@ use dm_model::{
 use dm_proto::{
     insight::Risk,
     pb::{
-        DetachedState, LoadStatus, QueryStatusListResponse, SubTaskStatus, SyncStatus,
-        sub_task_status::Status,
+        DetachedState, LoadStatus, ProcessResult, QueryStatusListResponse, SubTaskStatus,
+        SyncStatus, sub_task_status::Status,
     },
     state::State,
     validation::{SOURCE_BEHIND, pass_progress},
@@ -125,18 +125,15 @@ impl Progress {
 
         for one in &status.sources {
             let source = one.source_status.as_ref().map_or("", |it| it.source.as_str());
+
+            // While a source is unreachable, its subtask keeps running without an error of its own.
+            let results = one.source_status.iter().flat_map(|status| &status.result);
+            let of_source = results.flat_map(errors_of);
+            let lines = of_source.chain(one.sub_task_status.iter().flat_map(problems_of));
+            problems.extend(lines.map(|line| self.for_user(source, line)));
+
             for subtask in &one.sub_task_status {
                 phases.push(Phase::of(subtask));
-                let dmctl = format!("`{} ", self.dmctl);
-                let named = |(label, text): Line| {
-                    let text = self.audience.reword(&text);
-                    let text = text.replace("\ndmctl ", &format!("\n{} ", self.dmctl));
-                    (
-                        label,
-                        out::printable(&format!("{source}: {}", text.replace("`dmctl ", &dmctl))),
-                    )
-                };
-                problems.extend(problems_of(subtask).into_iter().map(named));
 
                 match &subtask.status {
                     Some(Status::Load(load)) => {
@@ -196,6 +193,14 @@ impl Progress {
             text,
             bars: if phase == Phase::Copying { self.bars() } else { Vec::new() },
         }
+    }
+
+    /// Names the source of a problem, and words its advice and its commands for this migration.
+    fn for_user(&self, source: &str, (label, text): Line) -> Line {
+        let text = self.audience.reword(&text);
+        let text = text.replace("\ndmctl ", &format!("\n{} ", self.dmctl));
+        let text = text.replace("`dmctl ", &format!("`{} ", self.dmctl));
+        (label, out::printable(&format!("{source}: {text}")))
     }
 
     /// The lines for the end of the copy and for the first time in sync, each returned once.
@@ -413,10 +418,7 @@ const KEY_WAIT_END: &str = "when the key is free";
 /// The errors and warnings of a subtask. The texts contain no counters, because a changed text is
 /// printed again.
 fn problems_of(subtask: &SubTaskStatus) -> Vec<Line> {
-    let mut lines = Vec::new();
-    for it in subtask.result.iter().flat_map(|result| &result.errors) {
-        lines.push(("Error", view::error::of_parts(it)));
-    }
+    let mut lines: Vec<Line> = subtask.result.iter().flat_map(errors_of).collect();
 
     // Without the remaining time, so that the line is printed once.
     if let Some(it) =
@@ -506,6 +508,10 @@ fn problems_of(subtask: &SubTaskStatus) -> Vec<Line> {
     lines
 }
 
+fn errors_of(result: &ProcessResult) -> impl Iterator<Item = Line> {
+    result.errors.iter().map(|error| ("Error", view::error::of_parts(error)))
+}
+
 /// The part of a detached table's `reason` that says which table waits for another shard's key;
 /// `None` if none does. A table that is held back by the waiting one quotes its reason after ` is
 /// detached: `, so both give the same text.
@@ -516,8 +522,7 @@ fn key_wait(reason: &str) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use dm_proto::pb::{
-        DeferredIndexes, IndexBuild, ProcessError, ProcessResult, QueryStatusResponse,
-        SourceStatus, TaskState,
+        DeferredIndexes, IndexBuild, ProcessError, QueryStatusResponse, SourceStatus, TaskState,
     };
 
     use super::*;
@@ -591,6 +596,24 @@ mod tests {
             Progress::new("x;id", "dmctl".to_owned(), Start::Copy).command("cutover"),
             "dmctl cutover 'x;id'"
         );
+    }
+
+    #[test]
+    fn the_error_of_an_unreachable_source_is_printed_once() {
+        let error = ProcessError { message: "no answer".to_owned(), ..Default::default() };
+        let result = Some(ProcessResult { errors: vec![error], ..Default::default() });
+        let source = SourceStatus { source: "a".to_owned(), result, ..Default::default() };
+        let one = QueryStatusResponse {
+            source_status: Some(source),
+            sub_task_status: vec![lagging(9)],
+            ..Default::default()
+        };
+        let status = QueryStatusListResponse { sources: vec![one], ..Default::default() };
+
+        let mut progress = Progress::new("shop", "dmctl".to_owned(), Start::Resume);
+        let news = progress.update(&status, Duration::ZERO).news;
+        assert_eq!(news, [("Error", "a: no answer (error 0)".to_owned())]);
+        assert!(progress.update(&status, Duration::ZERO).news.is_empty());
     }
 
     #[test]
