@@ -11,7 +11,7 @@ use dm_ddl::table::Table;
 
 use super::{DdlAuthority, Draft, WaitCause, WaitReason};
 use crate::column;
-use crate::ddl::ElementChange;
+use crate::ddl::{ElementChange, Pace};
 use crate::element::{Definition, ElementKey, is_needed_by_foreign_key};
 use crate::operator::{DdlKind, Shard, shortened, some_of};
 use crate::rollout::{ShardSubset, shards_of};
@@ -32,6 +32,7 @@ impl<'a> Draft<'a> {
 
         self.check_computed_keys(waiter_set, authority)?;
         self.check_arrival(waiter_set, authority)?;
+        self.check_new_names(waiter_set, authority)?;
 
         // Record the new definitions in the rollouts. `changed` gets each element once, with the
         // table definition of the first class that changes it.
@@ -211,6 +212,34 @@ impl<'a> Draft<'a> {
         }
 
         if authority == DdlAuthority::Lock { self.check_partitions(waiter_set) } else { Ok(()) }
+    }
+
+    /// Blocks the rename of a column to a name that the target has for another one. That is so if a
+    /// shard that had run the rename has joined beside shards that had not.
+    fn check_new_names(
+        &self,
+        waiter_set: &WaiterSet<'_>,
+        authority: DdlAuthority,
+    ) -> Result<(), WaitReason> {
+        if self.pace != Pace::Gradual || authority >= DdlAuthority::Operator {
+            return Ok(());
+        }
+
+        let ddl = waiter_set.ddl();
+        let is_taken = |ElementChange { element, before, after, .. }: &&ElementChange| {
+            let old_name = ddl.origin(element);
+            before.is_absent()
+                && after.as_column().is_some()
+                && old_name != *element
+                && [element, &old_name].iter().all(|name| !self.current(name).is_absent())
+        };
+
+        match ddl.changes.iter().find(is_taken) {
+            Some(ElementChange { element, .. }) => {
+                Err(WaitReason::for_operator(&format!("the target has {element} already")))
+            }
+            None => Ok(()),
+        }
     }
 
     /// Handles a DDL on an element that the lock's record lacks or has in a conflicting form, such

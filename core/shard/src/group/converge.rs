@@ -272,7 +272,12 @@ pub(crate) fn advance(groups: &mut BTreeMap<String, Group>, task: &TaskSettings)
     // A lock that is held back by an unresolvable one takes no step of last resort.
     last_resorts.retain(|(.., holders)| is_settled && holders.is_disjoint(&unresolvable));
     if let Some((group, step, _)) = last_resorts.into_iter().min_by_key(|it| it.1.cost()) {
+        // No new report would trigger the step after `Admit`, if no shard can join yet.
+        let continues = matches!(step, Step::Admit) && task.has_rules_of_version_10;
         take(group, task, step);
+        if continues {
+            advance(groups, task);
+        }
     }
 }
 
