@@ -180,6 +180,12 @@ impl Execution {
         matches!(&self.statements[..], [first, _] if *first == Self::drop_sql(&self.target))
     }
 
+    /// Whether it drops a merged table whose last shard has left. That was decided when the table
+    /// was empty, so the worker looks again, and only stores the record if it finds a row.
+    pub fn drops_unused_table(&self) -> bool {
+        self.record.table_def.columns.is_empty() && !self.statements.is_empty()
+    }
+
     pub(crate) fn drop_sql(target: &TableName) -> String {
         format!("DROP TABLE IF EXISTS {target}")
     }

@@ -346,6 +346,12 @@ impl Streams {
     /// Translates an execution into target statements and runs them in the background. Their
     /// intents show what an earlier attempt has done.
     async fn execute(&mut self, execution: Execution) -> Result<(), EarlyEnd> {
+        if execution.drops_unused_table()
+            && Box::pin(last_shards::is_in_use(self, &execution.target)).await?
+        {
+            return self.on_executed(execution, None).await;
+        }
+
         // A `binlog skip`, `replace` or `inject` at the position of the shard's DDL also applies to
         // the merged table.
         let operators = Operators::new(self.commands.operators());
@@ -450,8 +456,7 @@ impl Streams {
             Some(error) => {
                 self.ddl_log.discard(number);
 
-                // Only the DROP TABLE after the last shard has left has a record without columns.
-                if execution.record.table_def.columns.is_empty() {
+                if execution.drops_unused_table() {
                     self.lock.last_shards.refused.insert(execution.target.clone());
                 }
                 warn!(

@@ -9,7 +9,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use dm_fence::{DdlEffect, ProgressRow, SequenceNumber, departure::provenance::Permit};
 use dm_model::{BinlogPosition, ExponentialBackoff, TableName};
-use dm_mysql::{Purpose, connector::background};
+use dm_mysql::{Purpose, connector::background, schema};
 use dm_replication::{coordinator::execution_number, engine::Config};
 use dm_store::{
     fence::{DdlPiece, DdlSettings, stream},
@@ -152,6 +152,19 @@ pub(super) async fn on_event(streams: &mut Streams, event: Event) -> Result<(), 
             streams.control.write(&[remove]).await
         }
     }
+}
+
+/// Whether somebody has written to a table since the inspection that has found it unused. The
+/// subtask may have been paused in between.
+pub(super) async fn is_in_use(streams: &mut Streams, target: &TableName) -> Result<bool, EarlyEnd> {
+    let mut conn = streams.control.connect_reader().await?;
+    let has_rows = schema::have_rows(&mut conn, &[target]).await?.contains(&true);
+    let _closed = conn.disconnect().await;
+
+    if has_rows {
+        warn!(table = %target, "a merged table without shards has got rows, and is not dropped");
+    }
+    Ok(has_rows)
 }
 
 async fn inspect(
