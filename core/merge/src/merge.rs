@@ -15,6 +15,9 @@ pub struct Merge {
     pub members: Vec<Shard>,
     /// Departed shards and candidates.
     pub others: Vec<Shard>,
+    /// A cascade into a candidate requests no comparison, although it may make orphans of the
+    /// leftover rows.
+    pub has_candidates: bool,
     /// The sources whose rules lead to the table.
     pub source_idxs: Vec<usize>,
     /// A filter or `binlog skip` has omitted a DROP or TRUNCATE, so the table keeps rows on
@@ -38,6 +41,7 @@ impl Merge {
     /// Adds a table of the roster. `behind`: the id of its source, if the table is detached or
     /// partly copied.
     pub fn add(&mut self, shard: Shard, phase: Phase, behind: Option<&str>) {
+        self.has_candidates |= phase == Phase::Candidate;
         if !phase.may_own_rows() {
             return self.others.push(shard);
         }

@@ -187,7 +187,8 @@ impl Sweep {
 }
 
 /// Judges an unexplained extra row again; `None` if it is gone. `awaits_repair`: replication
-/// replays cascades, and has yet to compare a member of the table.
+/// replays cascades, and has yet to compare a member of the table, or the table
+/// [has a candidate](Merge::has_candidates).
 ///
 /// That comparison would delete an orphan without an operator, but it waits for the sweep. For
 /// example, a shard's cascade from its copy of a reference table leaves rows that become orphans

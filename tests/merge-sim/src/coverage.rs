@@ -30,13 +30,11 @@ const NOT_MODELLED: [&str; 1] = ["wait CopyObstacle"];
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Coverage {
     reached: BTreeSet<&'static str>,
-    /// The lives that have ended at a known limit of DM.
-    pub n_excused: u64,
 }
 
 names! {
     action(Action) { Nominate Rejoin RemoveGone Join }
-    rejoin(RejoinCause) { Leftover Orphan DdlInBacklog UnknownRows Excluded }
+    rejoin(RejoinCause) { Leftover Orphan ExtraRow DdlInBacklog UnknownRows Excluded }
     sweep(sweep::Action) { Delete Review Wait Keep }
     disposal(sweep::Disposal) { Delete SaveAndDelete }
     sighting(sweep::Sighting) { Gone Orphan Present }
@@ -52,7 +50,6 @@ names! {
 impl Coverage {
     pub fn add(&mut self, other: Self) {
         self.reached.extend(other.reached);
-        self.n_excused += other.n_excused;
     }
 
     pub fn missing(&self) -> Vec<&'static str> {

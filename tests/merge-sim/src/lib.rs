@@ -15,6 +15,7 @@
 mod application;
 mod coverage;
 mod life;
+mod limit;
 mod oracle;
 mod setup;
 mod source;
@@ -26,5 +27,6 @@ mod world;
 pub use self::{
     coverage::Coverage,
     life::{live, story},
+    limit::AT_LIMIT,
     setup::Plot,
 };

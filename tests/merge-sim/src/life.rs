@@ -9,6 +9,7 @@ use dm_model::TableName;
 use crate::{
     application::{Application, Event},
     coverage::Coverage,
+    limit::AT_LIMIT,
     oracle,
     setup::{Kind, Plot},
     target::TargetRow,
@@ -32,16 +33,15 @@ struct Life {
 ///
 /// # Errors
 /// DM has lost a row (`lost:`), reported something false (`wrong:`), or not finished (`stalled:`),
-/// or it has done something that a server refuses.
+/// or it has done something that a server refuses. [`AT_LIMIT`] precedes a documented failure.
 pub fn live(seed: u64) -> Result<Coverage, String> {
     let mut life = Life::new(World::new(seed));
-    match life.run() {
-        Err(violation) if life.world.has_two_founders && violation.starts_with("the target") => {
-            life.world.coverage.n_excused += 1;
-        }
-        outcome => outcome?,
+    let Err(violation) = life.run() else { return Ok(life.world.coverage) };
+
+    match life.world.limits.iter().find(|limit| limit.explains(&violation)) {
+        Some(limit) => Err(format!("{AT_LIMIT}{limit:?}: {violation}")),
+        None => Err(violation),
     }
-    Ok(life.world.coverage)
 }
 
 /// Repeats the life of this seed, and returns all that happens in it.

@@ -34,7 +34,7 @@ use dm_replication::{
 
 use crate::{
     setup::{Plot, SLICING, target_of},
-    source::{SERVER_UUID, location},
+    source::{Change, SERVER_UUID, location},
     store::Records,
     world::{Violation, World},
 };
@@ -180,7 +180,8 @@ impl Worker {
     /// Whether only the catalog shows the table. DM finds it within seconds.
     fn is_unlogged(&self, world: &World, table: &TableName) -> bool {
         let mut log = world.sources[self.idx].log.iter();
-        self.core.is_unlogged(table) && !log.any(|(name, change)| name == table && change.is_ddl())
+        self.core.is_unlogged(table)
+            && !log.any(|(name, change)| name == table && matches!(change, Change::Create(_)))
     }
 
     fn crash(&mut self, world: &mut World) {

@@ -1,6 +1,6 @@
 //! Everything that outlives a worker: the servers, the masters' locks, the clock and the dice.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dm_fence::departure::{
     Departure,
@@ -8,11 +8,12 @@ use dm_fence::departure::{
 };
 use dm_merge::Vacancies;
 use dm_model::{TableName, UnixMillis};
-use dm_shard::{Locks, Mode};
+use dm_shard::{Locks, Mode, TableDefId};
 use fastrand::Rng;
 
 use crate::{
     coverage::Coverage,
+    limit::Limit,
     setup::{Plot, Setup, target_of},
     source::{Change, Row, Source},
     store::Store,
@@ -37,9 +38,11 @@ pub(crate) struct World {
     pub(crate) unwatched_writes: BTreeSet<TableName>,
     /// The shard that keeps inserting a row with [`BUSY_KEY`](Self::BUSY_KEY).
     pub(crate) busy: Option<ShardId>,
-    /// A stream has created a merged table for which a candidate waits. If their definitions
-    /// differ, DM may need an operator (internals/shard-merge.md, "Limits").
-    pub(crate) has_two_founders: bool,
+    /// For each merged table whose definition the lock assumes, that of the first shard that has
+    /// asked to join.
+    pub(crate) founders: BTreeMap<TableName, TableDefId>,
+    /// Those whose conditions the life has met.
+    pub(crate) limits: BTreeSet<Limit>,
     pub(crate) coverage: Coverage,
     /// What has happened, if that is wanted.
     pub(crate) story: Option<Vec<String>>,
@@ -67,7 +70,8 @@ impl World {
             locks,
             unwatched_writes: BTreeSet::new(),
             busy: None,
-            has_two_founders: false,
+            founders: BTreeMap::new(),
+            limits: BTreeSet::new(),
             coverage: Coverage::default(),
             story: None,
             last_serial: 0,

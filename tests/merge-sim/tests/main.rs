@@ -4,7 +4,11 @@
 //! prints its story.
 
 use dm_fence::Mutant;
-use dm_merge_sim::{Coverage, Plot, live, story};
+use dm_merge_sim::{AT_LIMIT, Coverage, Plot, live, story};
+
+/// A life spends a third of its time in the allocator of glibc.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const N_LIVES: u64 = 840;
 /// A mutant that survives so many lives of its plot is not caught.
@@ -24,9 +28,14 @@ fn every_life_ends_with_the_union_of_its_shards() {
 
     let mut coverage = Coverage::default();
     let mut failures = Vec::new();
+    let mut n_at_limit = 0;
     for seed in first..first + n_lives {
         match live(seed) {
             Ok(reached) => coverage.add(reached),
+            Err(violation) if violation.starts_with(AT_LIMIT) => {
+                println!("DM_SEED={seed} {violation}");
+                n_at_limit += 1;
+            }
             Err(violation) => {
                 failures.push(format!("DM_SEED={seed} {:?} {violation}", Plot::of(seed)))
             }
@@ -34,9 +43,24 @@ fn every_life_ends_with_the_union_of_its_shards() {
     }
 
     let missing = coverage.missing();
-    println!("{n_lives} lives have not reached {missing:?}; {} were excused", coverage.n_excused);
+    println!("{n_lives} lives have not reached {missing:?}; {n_at_limit} have met a limit");
     assert!(failures.is_empty(), "{} lives have failed:\n{}", failures.len(), failures.join("\n"));
     assert!(missing.is_empty() || n_lives < N_LIVES);
+}
+
+/// Their rules are in the lock or in the order of candidates, and have no mutant.
+#[test]
+fn lives_that_have_found_a_fault_end() {
+    for (seed, story) in [
+        (1_439, "a column is renamed to a name that the target has"),
+        (1_874, "a converging lock admits its copies, and no report changes"),
+        (5_009, "a former member and a new shard join a table that was dropped"),
+        (11_805, "a stranger writes to a table just before its DROP"),
+        (27_302, "the origin deletes a parent while its own child is a candidate"),
+        (27_692, "the first candidate needs a returning one to join before it"),
+    ] {
+        assert_eq!(live(seed).err(), None, "{story}");
+    }
 }
 
 #[test]
@@ -64,7 +88,11 @@ fn every_mutant_is_caught() {
         (Mutant::RetriesAKeyBeforeADdl, Plot::Moves, "stalled", 1563),
         (Mutant::KeepsAVanishedShard, Plot::Ordinary, "stalled", 0),
         (Mutant::AwaitsASecondDrop, Plot::Vacancy, "stalled", 0),
-        (Mutant::JoinsATableThatIsNotCreated, Plot::Canary, "the target refuses", 98),
+        (Mutant::JoinsATableThatIsNotCreated, Plot::Canary, AT_LIMIT, 98),
+        (Mutant::ChildAwaitsAReportedRow, Plot::Countries, "stalled", 1066),
+        (Mutant::StopsAShardThatIsGone, Plot::Ordinary, "stalled", 1271),
+        (Mutant::RejectsADefinitionForGood, Plot::Operator, "stalled", 6252),
+        (Mutant::AwaitsACopyBehindAKey, Plot::Ordinary, "stalled", 23280),
         (Mutant::LoneShardOwnsItsTarget, Plot::Archive, "lost", 60),
         (Mutant::TrustsTheLastScan, Plot::Stranger, "lost", 31),
         (Mutant::IgnoresAKeptDeparture, Plot::Archive, "lost", 186),

@@ -21,6 +21,7 @@ use dm_schema::{KeptRows, StoredTableDef};
 
 use super::{Worker, resume};
 use crate::{
+    limit::Limit,
     setup::{Plot, target_of},
     source::{Change, SERVER_UUID, events_of_ddl, location},
     world::{Violation, World},
@@ -138,7 +139,7 @@ fn execute(idx: usize, world: &mut World, command: Command) -> Result<Option<Inp
                     phase == Phase::Candidate && ddl.sql.contains(&target_of(table).to_string())
                 };
                 let has_founder = world.store.roster().any(is_founder);
-                world.has_two_founders |= has_founder;
+                world.limits.extend(has_founder.then_some(Limit::AssumedDefinition));
             }
 
             match &ddl.guard {

@@ -55,7 +55,7 @@ pub(super) fn steer(worker: &mut Worker, world: &mut World) -> Result<(), Violat
 pub(super) fn rejoin(worker: &mut Worker, world: &mut World, planned: Rejoin) {
     let cause = planned.cause;
     let requests = planned.requests(&worker.core).into_iter();
-    let permitted = planned.permitted(requests.map(|request| world.store.permit(request).is_ok()));
+    let permitted = planned.permitted(requests.map(|request| world.store.permit(request).err()));
     let Some(departures) = permitted else { return };
 
     let shards: Vec<TableName> = departures.iter().map(|it| it.shard.clone()).collect();
@@ -107,11 +107,11 @@ fn inspect(worker: &Worker, world: &World) -> Inspection {
         return inspection;
     }
 
-    for (source_idx, table, phase) in world.store.roster() {
-        if phase == Phase::Candidate {
-            inspection.add_candidate(config, world.setup.sources[source_idx].as_str(), table);
-        }
+    let candidates = world.store.roster().filter(|(.., phase)| *phase == Phase::Candidate);
+    let candidates = candidates.map(|(idx, table, _)| (world.setup.sources[idx].as_str(), table));
+    inspection.add_candidates(config, candidates);
 
+    for (source_idx, table, phase) in world.store.roster() {
         let records = &world.store.sources[source_idx];
         let state = records.rows.get(table).map(|row| &row.reason.state);
         let vote =

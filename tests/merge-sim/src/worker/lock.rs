@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dm_ddl::table::Table;
 use dm_fence::{
     StreamId,
     departure::{
@@ -18,12 +19,13 @@ use dm_replication::{
     table_stream::{TableState, TableStream},
 };
 use dm_shard::{
-    Execution, Inspection, LockAnswer, MergedTable, PresentDefinition, Reconciliation, ShardReport,
-    ShardStatus, Survey, SurveyRequest, SurveyedShard,
+    Execution, Inspection, LockAnswer, Member, MemberState, MergedTable, PresentDefinition,
+    Reconciliation, ShardReport, Survey, SurveyRequest, SurveyedShard,
 };
 
 use super::Worker;
 use crate::{
+    limit::Limit,
     setup::Kind,
     world::{Violation, World},
 };
@@ -50,6 +52,7 @@ pub(super) fn exchange(worker: &mut Worker, world: &mut World) -> Result<(), Vio
     if report != worker.lock.last || report.version == 0 {
         worker.lock.last = ShardReport { version: report.version + 1, ..report };
     }
+    note_founders(worker, world);
     if world.fails(20) {
         return Ok(());
     }
@@ -68,9 +71,16 @@ pub(super) fn execute(worker: &mut Worker, world: &mut World) -> Result<(), Viol
     let Some(execution) = worker.lock.executing.pop() else { return Ok(()) };
     let idx = worker.idx;
 
-    for sql in &execution.statements {
+    let is_used =
+        execution.drops_unused_table() && !world.target.rows(&execution.target).is_empty();
+    let statements = if is_used { &[][..] } else { &execution.statements };
+    for sql in statements {
         world.log(|| format!("s{idx}: the lock executes {}", sql.trim()));
         world.target.execute(sql)?;
+    }
+
+    if execution.drops_unused_table() {
+        world.founders.remove(&execution.target);
     }
 
     let merged = worker.core.executed(execution, None);
@@ -86,6 +96,40 @@ pub(super) fn unused(world: &World, vacancies: &Vacancies, target: &TableName) -
 
     let number = vacancies.drop_number(target, &world.store.merged(target))?;
     (is_empty && world.store.permit(request).is_ok()).then_some(number)
+}
+
+/// Notes the definitions with which shards ask to join a merged table whose own definition the lock
+/// can only assume.
+fn note_founders(worker: &Worker, world: &mut World) {
+    for Member { target, table_def, state, .. } in &worker.lock.last.members {
+        let (None, MemberState::Waiting(asked)) = (table_def, state) else { continue };
+        if !is_assumed(world, target) {
+            continue;
+        }
+
+        let own = &worker.lock.last.table_defs[&asked.after];
+        let first = world.founders.entry(target.clone()).or_insert_with(|| asked.after.clone());
+        let lacks_column = |one: &Table, other: &Table| {
+            other.columns.iter().any(|it| it.name != "shard" && one.column(&it.name).is_none())
+        };
+        let existing = world.target.table_def(target);
+
+        if *first != asked.after
+            || existing.is_some_and(|table| lacks_column(table, own) || lacks_column(own, table))
+        {
+            world.limits.insert(Limit::AssumedDefinition);
+        }
+    }
+}
+
+/// Whether the table has no member, or has neither a stored record nor a member that replicates.
+fn is_assumed(world: &World, target: &TableName) -> bool {
+    let has_record = world.store.merged(target).iter().any(|merged| merged.record.is_some());
+    let roster = world.store.roster();
+    let mut members =
+        roster.filter(|(_, it, phase)| it.table == target.table && phase.may_own_rows());
+
+    members.all(|(idx, table, _)| !has_record && world.store.sources[idx].is_behind(table))
 }
 
 fn on_answer(worker: &mut Worker, world: &mut World, mut answer: LockAnswer) {
@@ -214,15 +258,8 @@ fn settled_shards(
     let describer = ShardDescriber::new(core, at_key, world.now());
 
     let settled = |table: &TableName| {
-        let shard = describer.settled(table);
-        let is_waiting = shard.as_ref().is_some_and(|own| own.status != ShardStatus::Replicating);
-        if is_waiting || !progress.is_unfinished(table) {
-            return shard;
-        }
-        worker
-            .collisions
-            .contains_key(table)
-            .then(|| describer.describe(table, ShardStatus::Waiting))
+        let has_collided = |table: &TableName| worker.collisions.contains_key(table);
+        describer.settled(table, progress.is_unfinished(table), has_collided)
     };
 
     let needs_copy = |table: &TableName| {

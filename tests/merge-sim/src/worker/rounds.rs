@@ -50,7 +50,8 @@ pub(super) fn begin(worker: &mut Worker, world: &mut World) {
     worker.has_plan = true;
 }
 
-/// Copies one chunk of each table whose stream has reached the read view, parents first.
+/// Copies one chunk of each table whose stream has reached the read view, parents first. A new
+/// shard gets no stream before its join has ended.
 pub(super) fn copy_chunk(worker: &mut Worker, world: &mut World) -> Result<(), Violation> {
     let idx = worker.idx;
     for (table, first_key) in world.store.sources[idx].unfinished.clone() {
@@ -60,7 +61,10 @@ pub(super) fn copy_chunk(worker: &mut Worker, world: &mut World) -> Result<(), V
         let has_unfinished_parent = Kind::of(&table) == Some(Kind::Items)
             && records.unfinished.contains_key(&TableName::new(&table.schema, Kind::Orders.name()));
         let Some(table_def) = source.table_def(&table) else { continue };
-        if position != Some(source.end()) || has_unfinished_parent {
+        if position != Some(source.end())
+            || has_unfinished_parent
+            || worker.joining.contains(&table)
+        {
             continue;
         }
         world.target.require_columns(&table, table_def)?;

@@ -21,6 +21,7 @@ use dm_validation::sweep::{Evidence, Tally, Verdict};
 
 use super::Worker;
 use crate::{
+    limit::Limit,
     setup::Kind,
     source::Change,
     target::TargetRow,
@@ -141,6 +142,7 @@ fn merge(world: &World, target: &TableName) -> Merge {
         target: target.clone(),
         members: Vec::new(),
         others: Vec::new(),
+        has_candidates: false,
         source_idxs: (0..ids.len()).collect(),
         has_kept_rows: world.store.with_kept_rows.contains(target),
         awaited: unstarted.map(|idx| Wait::TaskFile { source: ids[idx].to_string() }),
@@ -186,8 +188,8 @@ fn kept(reason: &Reason) -> Option<State> {
 fn review(world: &mut World, merge: &Merge) -> Outcome {
     let World { store, target, coverage, .. } = world;
     let mut members = merge.members.iter();
-    let awaits_repair =
-        members.any(|it| store.sources[it.source_idx].checks.contains_key(&it.name));
+    let awaits_repair = merge.has_candidates
+        || members.any(|it| store.sources[it.source_idx].checks.contains_key(&it.name));
 
     let mut is_delayed = false;
     store.differences.retain(|(table, serial), row| {
@@ -288,6 +290,12 @@ fn judge(world: &mut World, pass: &mut Pass, survey: Survey) -> Result<Outcome, 
     let suspects: Vec<_> = verdicts.filter(|(_, verdict)| *verdict != Verdict::Clean).collect();
     if pass.is_keyless() && !suspects.is_empty() && tallies.values().any(Tally::is_missing) {
         return Ok(Err(Wait::MissingRows));
+    }
+
+    // Only the lack of its true values shows that a row is altered, and a change hides that.
+    let true_key = world.target.rows(target).iter().find(|found| altered == Some(found.row.serial));
+    if true_key.and_then(|found| tallies.get(&found.row.key)).is_some_and(|it| it.has_changed) {
+        world.limits.insert(Limit::AlteredRow);
     }
 
     let mut undecided = BTreeSet::new();

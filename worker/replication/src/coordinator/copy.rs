@@ -12,6 +12,7 @@ mod planner;
 use std::{collections::BTreeSet, time::Duration};
 
 use dm_ddl::table::Table;
+use dm_fence::Mutant;
 use dm_model::{
     ExponentialBackoff, TableName, UnixMillis,
     error::{Report, Retry},
@@ -23,6 +24,7 @@ use super::Coordinator;
 use crate::{
     table_copy::{Error, give_up_binlog},
     table_stream::{AutoCopy, TableState, TableStream, TargetRows},
+    tables::catalog::target_of,
 };
 
 /// After this many failures, other shards stop waiting for the table. After this many attempts with
@@ -261,6 +263,19 @@ impl Coordinator {
                 let number = now.0.unsigned_abs();
                 *membership = JoinState::Joining { table_def, number, reason: None };
             }
+        }
+    }
+}
+
+/// Lets the rejected shards of a merged table that has changed ask again. For example, the others
+/// may have dropped the column that such a shard lacks.
+pub(super) fn forget_rejections(core: &mut Coordinator, target: &TableName) {
+    for (table, attempts) in &mut core.copies {
+        if matches!(attempts.membership, JoinState::Rejected { .. })
+            && target_of(&core.config, table).as_ref() == Some(target)
+            && !Mutant::RejectsADefinitionForGood.is_chosen()
+        {
+            attempts.membership = JoinState::Out;
         }
     }
 }

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_ddl::table::Table;
-use dm_fence::{SequenceNumber, StreamId};
+use dm_fence::{Mutant, SequenceNumber, StreamId};
 use dm_model::TableName;
 use dm_projection::Projection;
 use dm_row::keys::ddl_key;
@@ -144,6 +144,7 @@ impl Coordinator {
                 // The merged table has changed, so rows that it rejected may fit now.
                 let config = &self.config;
                 self.retries.retain(|table, _| target_of(config, table).as_ref() != Some(&target));
+                super::copy::forget_rejections(self, &target);
                 changes.changed.push(target);
             }
         }
@@ -165,6 +166,8 @@ impl Coordinator {
                 // An outdated or repeated verdict.
                 (Verdict::Skip { .. }, _)
                 | (Verdict::NeedsCopy { .. }, Some(TableState::NeedsCopy(_))) => {}
+                // It is about a candidate that has gone since it asked to join.
+                (Verdict::NeedsCopy { .. }, _) if has_ended(self, &table) => {}
                 (Verdict::NeedsCopy { reason }, _) => {
                     changes.require_copy.insert(table, reason);
                 }
@@ -282,6 +285,13 @@ impl Coordinator {
 
         &targets - &members.into_iter().filter_map(|table| self.target_of(table)).collect()
     }
+}
+
+/// Whether the table is not detached, and no longer exists or never has.
+fn has_ended(core: &Coordinator, table: &TableName) -> bool {
+    !core.is_detached(table)
+        && core.table_defs.get(table).is_none_or(|stored| stored.existence.is_over())
+        && !Mutant::StopsAShardThatIsGone.is_chosen()
 }
 
 /// Schedules an execution, unless it is already done or the target has rejected it in this run.

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_ddl::{Piece, table::Table};
+use dm_fence::Mutant;
 use dm_model::{Location, TableName, UnixMillis, error::Retry};
 use dm_schema::history::LaterStatement;
 use dm_shard::{PendingCopy, ShardStatus};
@@ -61,8 +62,29 @@ impl<'a> ShardDescriber<'a> {
         Self { coordinator, held, fk_groups: coordinator.fk_groups(), at_key }
     }
 
-    /// `None` while the shard makes progress outside the main stream.
-    pub fn settled(&self, table: &TableName) -> Option<SettledShard> {
+    /// `None` while the shard makes progress outside the main stream, or its copy does.
+    /// `is_unfinished`: chunks of it remain to be copied. `has_collided`: whether the rounds of a
+    /// table wait for a key.
+    pub fn settled(
+        &self,
+        table: &TableName,
+        is_unfinished: bool,
+        has_collided: impl Fn(&TableName) -> bool,
+    ) -> Option<SettledShard> {
+        let shard = self.settled_in_streams(table);
+        let is_waiting = shard.as_ref().is_some_and(|own| own.status != ShardStatus::Replicating);
+        if is_waiting || !is_unfinished {
+            return shard;
+        }
+
+        // A child is copied after its parents. The shard that holds the key may wait for this very
+        // lock.
+        let mut awaited = self.fk_groups.of([table]);
+        awaited.retain(|other| other == table || !Mutant::AwaitsACopyBehindAKey.is_chosen());
+        awaited.iter().any(has_collided).then(|| self.describe(table, ShardStatus::Waiting))
+    }
+
+    fn settled_in_streams(&self, table: &TableName) -> Option<SettledShard> {
         let row = self.coordinator.row(table).filter(|row| row.is_detached());
         let status = row.map_or(Some(ShardStatus::Replicating), |row| self.status(row))?;
 
@@ -73,7 +95,7 @@ impl<'a> ShardDescriber<'a> {
     }
 
     /// A shard that has no backlog, and whose status the caller knows.
-    pub fn describe(&self, table: &TableName, status: ShardStatus) -> SettledShard {
+    fn describe(&self, table: &TableName, status: ShardStatus) -> SettledShard {
         let fk_group = self.fk_groups.of([table]);
         let with_target = |it: &TableName| Some((it.clone(), self.coordinator.target_of(it)?));
 

@@ -152,9 +152,8 @@ pub(super) async fn rejoin(streams: &mut Streams, planned: Rejoin) -> Result<boo
         debug!(shard = %planned.table, %reason, "a shard or its child cannot rejoin");
     }
     let cause = planned.cause;
-    let Some(departures) = planned.permitted(decisions.iter().map(|it| it.permit.is_ok())) else {
-        return Ok(false);
-    };
+    let refusals = decisions.into_iter().map(|decision| decision.permit.err());
+    let Some(departures) = planned.permitted(refusals) else { return Ok(false) };
 
     let target = &streams.ownership.target;
     let shards: Vec<TableName> = departures.iter().map(|it| it.shard.clone()).collect();

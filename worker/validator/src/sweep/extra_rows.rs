@@ -72,7 +72,7 @@ async fn awaits_repair(run: &mut Run<'_>, merge: &Merge) -> Result<bool> {
         unchecked.contains(&(run.routes.id(member.source_idx).to_owned(), member.name.clone()))
     });
 
-    Ok(is_unchecked && run.routes.subtask.applies_cascades)
+    Ok((is_unchecked || merge.has_candidates) && run.routes.subtask.applies_cascades)
 }
 
 /// One sighting for each of `rows`. A row whose key no longer fits the table counts as present.

@@ -24,6 +24,8 @@ pub enum Mutant {
     MemberAwaitsALeftoverKey,
     /// A child does not rejoin when its own orphan may have its key.
     ChildAwaitsItsOwnOrphan,
+    /// The child of a reference table does not rejoin when a reported extra row may have its key.
+    ChildAwaitsAReportedRow,
     /// A member does not rejoin when a DDL keeps its retries from reaching the key's DELETE.
     RetriesAKeyBeforeADdl,
     /// A shard stays a member although it was dropped before replication began.
@@ -32,6 +34,12 @@ pub enum Mutant {
     AwaitsASecondDrop,
     /// Several candidates join a merged table that none of them has created yet.
     JoinsATableThatIsNotCreated,
+    /// The lock's late verdict about a candidate that is gone suspends a table that does not exist.
+    StopsAShardThatIsGone,
+    /// A rejected shard does not ask the lock again when the merged table has changed.
+    RejectsADefinitionForGood,
+    /// A lock does not converge while a child's copy waits for a parent that has met a key.
+    AwaitsACopyBehindAKey,
     LoneShardOwnsItsTarget,
     /// The sweep does not look at the target's changes since validation's last scan.
     TrustsTheLastScan,

@@ -252,11 +252,15 @@ impl Candidates {
             {
                 Some(Wait::Sibling { table: (*other).clone(), is_lasting: is_first })
             } else {
+                // A table whose shards have only rejoined is not dropped.
+                let may_create =
+                    is_first || target.as_ref().is_some_and(|name| leftovers.was_left(name));
+
                 // The old target table may have another definition.
                 let awaits_drop = target.is_some_and(|target| vacated.contains(&target));
                 let founder = inspection
                     .founder(&core.config, table)
-                    .filter(|first| is_first && !unreadable.contains_key(first));
+                    .filter(|first| may_create && !unreadable.contains_key(first));
                 let wait = leftovers.wait_of(core, table).or(awaits_drop.then_some(Wait::Drop));
                 wait.or(founder.cloned().map(Wait::FirstShard))
             }

@@ -82,13 +82,26 @@ impl Inspection {
         self.members.entry(vote.target).or_default().push(member);
     }
 
-    /// Adds a candidate that the roster has, of any source.
-    pub fn add_candidate(&mut self, config: &Config, source: &str, table: &TableName) {
-        if let Some(target) = target_of(config, source, table) {
-            let new = (source.to_owned(), table.clone());
-            let first = self.first_candidates.entry(target).or_insert_with(|| new.clone());
-            if new < *first {
-                *first = new;
+    /// Adds the candidates that the roster has, each after its source. The departures must have
+    /// been added.
+    pub fn add_candidates<'a>(
+        &mut self,
+        config: &Config,
+        candidates: impl Iterator<Item = (&'a str, &'a TableName)>,
+    ) {
+        // A tenant that returns fits with its former definitions, but a new one may have to wait
+        // for it. The order is the same for all tables, so that no two tenants wait for each other.
+        let departed = self.departures.iter().map(|stored| &stored.departure.shard.schema);
+        let departed: BTreeSet<&String> = departed.collect();
+        let mut candidates: Vec<_> = candidates.collect();
+        candidates
+            .sort_by_key(|(source, table)| (!departed.contains(&table.schema), *source, *table));
+
+        for (source, table) in candidates {
+            if let Some(target) = target_of(config, source, table) {
+                self.first_candidates
+                    .entry(target)
+                    .or_insert_with(|| (source.to_owned(), table.clone()));
             }
         }
     }
@@ -100,7 +113,7 @@ impl Inspection {
         let own = config.source.as_str();
         let target = target_of(config, own, table).filter(|it| !self.members.contains_key(it))?;
         let (source, first) = self.first_candidates.get(&target)?;
-        ((source.as_str(), first) < (own, table)
+        ((source.as_str(), first) != (own, table)
             && !Mutant::JoinsATableThatIsNotCreated.is_chosen())
         .then_some(first)
     }

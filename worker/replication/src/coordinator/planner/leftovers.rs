@@ -3,7 +3,7 @@
 
 use dm_fence::{
     Mutant,
-    departure::{Departure, EndedBy, State, StoredDeparture},
+    departure::{Cause, Departure, EndedBy, State, StoredDeparture},
 };
 use dm_merge::{sweep::most_urgent, wait::Wait};
 use dm_model::TableName;
@@ -19,6 +19,13 @@ pub(super) struct Leftovers {
 impl Leftovers {
     pub(super) fn new(departures: Vec<StoredDeparture>) -> Self {
         Self { departures }
+    }
+
+    /// Whether a shard of this merged table was dropped or renamed.
+    pub(super) fn was_left(&self, target: &TableName) -> bool {
+        self.departures.iter().any(|StoredDeparture { departure, .. }| {
+            departure.target == *target && matches!(departure.cause, Cause::Drop | Cause::Rename)
+        })
     }
 
     /// Whether a sweep has yet to delete rows that may have keys of this shard.

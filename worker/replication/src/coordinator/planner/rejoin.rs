@@ -17,7 +17,7 @@ use dm_fence::{
     Existence, Mutant, ReadPoint, TableProgress,
     departure::{
         Cause, Departure, State,
-        provenance::{Removal, Request, Rows, Shard},
+        provenance::{Reason, Removal, Request, Rows, Shard},
     },
 };
 use dm_model::{TableName, UnixMillis};
@@ -52,6 +52,10 @@ pub enum RejoinCause {
     /// A row that a skipped cascade has left may have its key. The comparison that would repair
     /// that row waits for the shard to catch up.
     Orphan,
+    /// It is the child of a reference table, and an extra row that validation reports may have its
+    /// key. A cascade from a copy of the reference table leaves such rows. They become orphans when
+    /// the origin deletes their parent too, but that repair waits for the shard to catch up.
+    ExtraRow,
     /// Another shard has taken over its key. The retries cancel the INSERT against its later
     /// DELETE, but only up to the next DDL.
     DdlInBacklog,
@@ -107,18 +111,26 @@ impl Rejoin {
         self.departures.iter().map(request).collect()
     }
 
-    /// The departures to commit, together with their shards' rows as candidates. `are_permitted`
-    /// has the answers to the [`requests`](Self::requests).
+    /// The departures to commit, together with their shards' rows as candidates. `refusals`
+    /// has, for each of the [`requests`](Self::requests), the reason why it got no permit.
     ///
     /// `None` if the table must keep its rows. A child that must stays a member, and is compared
     /// when its parent has joined.
     pub fn permitted(
         self,
-        are_permitted: impl IntoIterator<Item = bool>,
+        refusals: impl IntoIterator<Item = Option<Reason>>,
     ) -> Option<Vec<Departure>> {
-        let answered = self.departures.into_iter().zip(are_permitted);
-        let departures: Vec<_> =
-            answered.filter(|(_, is_permitted)| *is_permitted).map(|(it, _)| it).collect();
+        let may_leave = |(departure, refusal): &(Departure, Option<Reason>)| {
+            // That refusal is the evidence for this cause, and is given only if no other reason
+            // applies. The sweep asks for a permit again, and deletes nothing until it has one.
+            if self.cause == RejoinCause::ExtraRow && departure.shard == self.table {
+                return *refusal == Some(Reason::UnexplainedRows);
+            }
+            refusal.is_none()
+        };
+
+        let answered = self.departures.into_iter().zip(refusals);
+        let departures: Vec<_> = answered.filter(may_leave).map(|(it, _)| it).collect();
 
         departures.iter().any(|departure| departure.shard == self.table).then_some(departures)
     }
@@ -129,6 +141,7 @@ impl fmt::Display for RejoinCause {
         formatter.write_str(match self {
             Self::Leftover => "leftover rows may have their keys",
             Self::Orphan => "rows that a cascade has missed may have their keys",
+            Self::ExtraRow => "extra rows that validation reports may have their keys",
             Self::DdlInBacklog => "another shard has one of their keys, and a DDL follows",
             Self::UnknownRows => "their rows in the target cannot be identified",
             Self::Excluded => "they were excluded",
@@ -137,16 +150,31 @@ impl fmt::Display for RejoinCause {
 }
 
 impl StuckMembers<'_> {
+    /// A member is listed once for each of its causes, and the last one is tried first.
     pub(super) fn find(
         &self,
         activity: &impl Activity,
         now: UnixMillis,
     ) -> Vec<(TableName, RejoinCause)> {
-        let blocked = blocked_members(self.core, activity, now).into_iter();
-        let blocked = blocked.filter_map(|(table, age)| Some((self.cause(&table, age)?, table)));
+        let unknown = with_unknown_rows(self.core).cloned();
+        let mut stuck: Vec<_> = unknown.map(|table| (table, RejoinCause::UnknownRows)).collect();
 
-        let unknown = with_unknown_rows(self.core).map(|it| (RejoinCause::UnknownRows, it.clone()));
-        unknown.chain(blocked).map(|(cause, table)| (table, cause)).collect()
+        for (table, age) in blocked_members(self.core, activity, now) {
+            if self.may_await_extra_row(&table, age) {
+                stuck.push((table.clone(), RejoinCause::ExtraRow));
+            }
+            stuck.extend(self.cause(&table, age).map(|cause| (table, cause)));
+        }
+
+        stuck
+    }
+
+    /// The sweep may then have to wait for the origin, so a row that moves gets all its time first.
+    fn may_await_extra_row(&self, table: &TableName, age: Duration) -> bool {
+        let router = &self.core.config.router;
+        age >= self.max_move_time.unwrap_or(MAX_WAIT)
+            && self.core.ancestors(table).iter().any(|it| router.reference_role(it).is_some())
+            && !Mutant::ChildAwaitsAReportedRow.is_chosen()
     }
 
     /// Why the key for which a member has waited for `age` may never become free.

@@ -124,7 +124,7 @@ impl Source {
 
     /// The departures of a member's rejoin.
     fn rejoin(&self, table: &str) -> Option<Vec<Departure>> {
-        Rejoin::plan(&self.core, name(table), RejoinCause::Leftover)?.permitted([true; 3])
+        Rejoin::plan(&self.core, name(table), RejoinCause::Leftover)?.permitted([None, None, None])
     }
 
     /// Adds a pending departure of `shard` from `app.logs`.

@@ -198,12 +198,11 @@ fn add_members(
     targets: &BTreeSet<TableName>,
     inspection: &mut Inspection,
 ) -> Result<(), EarlyEnd> {
+    let candidates = roster.shards().filter(|(.., shard)| shard.phase() == Phase::Candidate);
+    inspection.add_candidates(config, candidates.map(|(source, table, _)| (source, table)));
+
     let mut seen = BTreeSet::new();
     for (source, table, shard) in roster.shards() {
-        if shard.phase() == Phase::Candidate {
-            inspection.add_candidate(config, source, table);
-        }
-
         let records = &roster.sources[source];
         let Some(create_sql) = records.definitions.get(table) else { continue };
         let state = records.reason::<DetachReason>(table)?.map(|reason| reason.state);

@@ -20,7 +20,7 @@ use dm_replication::{
     table_stream::TableState,
 };
 use dm_runtime::clock;
-use dm_shard::{Member, Reconciliation, ShardReport, ShardStatus, Survey, SurveyRequest};
+use dm_shard::{Member, Reconciliation, ShardReport, Survey, SurveyRequest};
 use tokio::{task::JoinSet, time::Instant};
 use tracing::{Instrument, debug, warn};
 
@@ -219,16 +219,7 @@ fn subjects(streams: &Streams) -> Vec<Subject> {
     let describer = ShardDescriber::new(core, at_key, clock::wall());
     let key_waits = rounds.copier.key_waits();
     let settled = |table: &TableName| {
-        let shard = describer.settled(table);
-        let is_waiting =
-            shard.as_ref().is_some_and(|shard| shard.status != ShardStatus::Replicating);
-        if is_waiting || !rounds.is_unfinished(table) {
-            return shard;
-        }
-
-        // A shard whose copy is unfinished counts as settled only if that copy waits for a key. The
-        // shard that holds the key may wait for this very lock.
-        key_waits.contains_key(table).then(|| describer.describe(table, ShardStatus::Waiting))
+        describer.settled(table, rounds.is_unfinished(table), |it| key_waits.contains_key(it))
     };
 
     // An operator has taken such a shard out of the lock.
