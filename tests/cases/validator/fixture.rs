@@ -112,8 +112,8 @@ impl Records {
     /// Waits until all tables and all changes that the source has now are compared.
     pub(crate) async fn validated(&self, source: &Server) -> Result<Status> {
         let end = end_of_log(source).await?;
-        self.until("validation catches up", |it| {
-            it.shortfall(Some(&end)) <= Some(Shortfall::TablesNotCompared)
+        self.until("validation catches up", |status| {
+            status.shortfall(Some(&end)) <= Some(Shortfall::TablesNotCompared)
         })
         .await
     }

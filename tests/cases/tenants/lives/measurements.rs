@@ -8,7 +8,7 @@ use dm_tests::{Server, cluster::Cluster, process::memory_kib};
 use mysql_async::prelude::Queryable;
 
 /// The table, in the cluster's folder. Each sample rewrites it, so it can be read during a run.
-pub(super) const FILE: &str = "measurements.md";
+pub(super) const FILE: &str = "measurements.txt";
 
 /// Even, so that a column ends in the middle of the run.
 const N_COLUMNS: u64 = 8;

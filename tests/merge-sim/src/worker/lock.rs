@@ -110,7 +110,7 @@ fn note_founders(worker: &Worker, world: &mut World) {
         let own = &worker.lock.last.table_defs[&asked.after];
         let first = world.founders.entry(target.clone()).or_insert_with(|| asked.after.clone());
         let lacks_column = |one: &Table, other: &Table| {
-            other.columns.iter().any(|it| it.name != "shard" && one.column(&it.name).is_none())
+            other.columns.iter().any(|own| own.name != "shard" && one.column(&own.name).is_none())
         };
         let existing = world.target.table_def(target);
 

@@ -219,7 +219,7 @@ fn subjects(streams: &Streams) -> Vec<Subject> {
     let describer = ShardDescriber::new(core, at_key, clock::wall());
     let key_waits = rounds.copier.key_waits();
     let settled = |table: &TableName| {
-        describer.settled(table, rounds.is_unfinished(table), |it| key_waits.contains_key(it))
+        describer.settled(table, rounds.is_unfinished(table), |own| key_waits.contains_key(own))
     };
 
     // An operator has taken such a shard out of the lock.
