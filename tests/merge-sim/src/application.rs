@@ -180,6 +180,13 @@ impl Application {
         true
     }
 
+    /// Renames a column of all tenants at once.
+    pub(crate) fn rename_everywhere(&mut self, world: &mut World) {
+        self.migrations.push(Migration::Rename(Kind::Orders));
+        while self.continue_rollout(world) {}
+        while self.step(world) {}
+    }
+
     /// Plans that one tenant uses a key and truncates its table, and another then uses the key.
     pub(crate) fn hand_key_over(&mut self, world: &mut World) {
         let [first, .., last] = &self.tenants.clone()[..] else { return };

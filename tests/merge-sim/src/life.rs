@@ -62,6 +62,11 @@ impl Life {
     }
 
     fn run(&mut self) -> Result<(), Violation> {
+        if self.world.setup.plot == Plot::Vacancy && self.world.one_in(3) {
+            self.workers[0].abandon_plan(&mut self.world);
+            self.application.rename_everywhere(&mut self.world);
+        }
+
         for _ in 0..N_EVENTS {
             let event = self.choose_event();
             self.application.begin(&mut self.world, event);

@@ -46,7 +46,8 @@ pub enum Plot {
     Filter,
     /// A filter ignores the first tenant's TRUNCATE.
     SkippedDdl,
-    /// All tenants drop a table, and a new tenant has it again.
+    /// All tenants drop a table, and a new tenant has it again. They may also have renamed a column
+    /// between the first plan of the full copy and its first row.
     Vacancy,
     /// Things go wrong that only an operator can correct.
     Operator,

@@ -162,6 +162,12 @@ impl Worker {
         Ok(())
     }
 
+    /// Plans the full copy, which creates the merged tables, and crashes before it copies a row.
+    pub(crate) fn abandon_plan(&mut self, world: &mut World) {
+        rounds::begin(self, world);
+        self.crash(world);
+    }
+
     /// What `query-status` shows.
     pub(crate) fn waits(&self, world: &World) -> Vec<(TableName, Wait)> {
         let waits = self.planner.waits(&self.core, &self.progress(world), world.now());

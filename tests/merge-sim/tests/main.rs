@@ -87,6 +87,7 @@ fn every_mutant_is_caught() {
         (Mutant::ChildAwaitsItsOwnOrphan, Plot::Countries, "stalled", 44),
         (Mutant::RetriesAKeyBeforeADdl, Plot::Moves, "stalled", 1563),
         (Mutant::KeepsAVanishedShard, Plot::Ordinary, "stalled", 0),
+        (Mutant::KeepsTheTableOfAFormerPlan, Plot::Vacancy, AT_LIMIT, 0),
         (Mutant::AwaitsASecondDrop, Plot::Vacancy, "stalled", 0),
         (Mutant::JoinsATableThatIsNotCreated, Plot::Canary, AT_LIMIT, 98),
         (Mutant::ChildAwaitsAReportedRow, Plot::Countries, "stalled", 1066),

@@ -8,6 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dm_config::task::DepartedShards;
 use dm_copy_plan::{
     Chunk, ChunkKey, Estimate,
     chunk_map::planned,
@@ -18,12 +19,13 @@ use dm_copy_plan::{
 };
 use dm_ddl::table::Table;
 use dm_feed::read_view;
-use dm_fence::ChunkRow;
+use dm_fence::{ChunkRow, departure::Departure};
 use dm_model::{NameRule, TableName, error::Retry};
 use dm_mysql::schema::TableEntry;
 use dm_rules::{Twins, reachability::Reachability};
 use dm_store::fence::{
-    SqlWrite, chunk, selection, table_def, table_def::TableDefRow, task_fact, task_fact::Fact,
+    SqlWrite, chunk, departure, selection, table_def, table_def::TableDefRow, task_fact,
+    task_fact::Fact,
 };
 use dm_subtask::{
     config::checks_foreign_keys,
@@ -133,7 +135,8 @@ impl Round<'_> {
 
             let old: Vec<_> = chunk_map.tables().cloned().collect();
             let all: Vec<_> = view.tables.keys().cloned().collect();
-            let ends = ends_of_dropped_shards(self.ownership, &old, view);
+            let mut ends = departures_of_former_plan(self.ownership, &self.known, view);
+            ends.extend(ends_of_dropped_shards(self.ownership, &old, view));
             if !ends.is_empty() {
                 writer.write(&ends).await.map_err(WriteRefusal::into_early_end)?;
             }
@@ -700,6 +703,35 @@ impl Round<'_> {
         };
         table_def::put(&self.ownership.target, &row)
     }
+}
+
+/// Records the shards that have lost the columns with which they were `planned`. This precedes the
+/// change of their stored definitions, which the departures keep.
+fn departures_of_former_plan(
+    ownership: &Ownership,
+    planned: &BTreeMap<TableName, PlannedTable>,
+    view: &View,
+) -> Vec<SqlWrite> {
+    let Ownership { config, rules, target, .. } = ownership;
+    if !config.reconciles_shards() || config.departed_shards != DepartedShards::Delete {
+        return Vec::new();
+    }
+
+    let outdated = planned.iter().filter_map(|(shard, known)| {
+        let merged = rules.router.route_table(shard, config.id.source.as_str()).ok()?.table;
+        if merged == *shard
+            || rules.router.reference_role(shard).is_some()
+            || !rules.block_allow.allows_table(shard)
+        {
+            return None;
+        }
+
+        let then = known.table_def.columns.iter().map(|column| &column.name);
+        let now = view.table_def(shard).into_iter().flat_map(|table_def| &table_def.columns);
+        Departure::of_former_plan(shard, &merged, then, now.map(|column| &column.name))
+    });
+
+    outdated.flat_map(|outdated| departure::put(target, &outdated)).collect()
 }
 
 /// Ends the stored definitions of the `planned` shards that the view lacks.

@@ -10,6 +10,8 @@ pub mod provenance;
 
 use dm_model::TableName;
 
+use crate::Mutant;
+
 /// The rows of one shard have left a merged table in the source, but not yet in the target.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Departure {
@@ -21,6 +23,30 @@ pub struct Departure {
     /// identifies its rows.
     pub mark: Vec<(String, String)>,
     pub state: State,
+}
+
+impl Departure {
+    /// What a full copy without rows records for a shard whose columns were `then` in its former
+    /// plan, and are `now` in its new read view; `None` if they are the same. A dropped shard has
+    /// no columns.
+    ///
+    /// The former plan may have created the merged table, which now fits no shard. It is dropped
+    /// like any other that all shards have left, and the departure explains its definition.
+    pub fn of_former_plan<'a>(
+        shard: &TableName,
+        target: &TableName,
+        then: impl Iterator<Item = &'a String>,
+        now: impl Iterator<Item = &'a String>,
+    ) -> Option<Self> {
+        let is_outdated = then.ne(now) && !Mutant::KeepsTheTableOfAFormerPlan.is_chosen();
+        is_outdated.then(|| Self {
+            shard: shard.clone(),
+            target: target.clone(),
+            cause: Cause::Drop,
+            mark: Vec::new(),
+            state: State::Swept,
+        })
+    }
 }
 
 /// What has happened to the shard.

@@ -245,7 +245,7 @@ fn take_snapshot(
         }
     }
 
-    // Only this plot has no ALTER, after which such an attempt would need an operator.
+    // Only this plot has no later ALTER, after which such an attempt would need an operator.
     if world.setup.plot == Plot::Vacancy && world.fails(2) {
         return Err(Interruption::not_now("the connection is lost"));
     }

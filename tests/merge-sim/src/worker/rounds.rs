@@ -3,13 +3,16 @@
 
 use std::sync::Arc;
 
-use dm_fence::{Existence, SequenceNumber, StreamId, roster::vanished_shards};
+use dm_fence::{
+    Existence, SequenceNumber, StreamId, departure::Departure, roster::vanished_shards,
+};
 use dm_model::TableName;
+use dm_replication::{coordinator::Misfits, table_stream::Arrival};
 use dm_schema::StoredTableDef;
 
 use super::Worker;
 use crate::{
-    setup::Kind,
+    setup::{Kind, target_of},
     source::Row,
     world::{Violation, World},
 };
@@ -22,6 +25,10 @@ pub(super) fn begin(worker: &mut Worker, world: &mut World) {
     if worker.has_plan {
         world.store.sources[idx].has_begun = true;
         return worker.take_over(world);
+    }
+
+    if world.setup.deletes_departed() {
+        record_former_plan(idx, world);
     }
 
     let source = &world.sources[idx];
@@ -50,10 +57,44 @@ pub(super) fn begin(worker: &mut Worker, world: &mut World) {
     worker.has_plan = true;
 }
 
+fn record_former_plan(idx: usize, world: &mut World) {
+    let records = &world.store.sources[idx];
+    let outdated = records.unfinished.keys().filter_map(|shard| {
+        let then = records.newest(shard)?.table_def.as_ref()?.columns.iter();
+        let now = world.sources[idx].table_def(shard).into_iter().flat_map(|own| &own.columns);
+        let (then, now) = (then.map(|column| &column.name), now.map(|column| &column.name));
+        Departure::of_former_plan(shard, &target_of(shard), then, now)
+    });
+
+    for departure in outdated.collect::<Vec<_>>() {
+        world.depart(idx, departure);
+    }
+}
+
+/// Makes candidates of the shards whose columns their merged table lacks.
+fn nominate_misfits(worker: &mut Worker, world: &mut World) {
+    let unfinished = world.store.sources[worker.idx].unfinished.iter();
+    let uncopied = unfinished.filter(|(_, first_key)| **first_key == 0);
+    let uncopied: Vec<TableName> = uncopied.map(|(table, _)| table.clone()).collect();
+
+    let misfits = Misfits::new(&worker.core, &uncopied);
+    let with_def = |name: &TableName| Some((name.clone(), world.target.table_def(name)?.clone()));
+    let shards = misfits.among(&misfits.targets().into_iter().filter_map(with_def).collect());
+
+    if !shards.is_empty() {
+        world.store.sources[worker.idx].unfinished.retain(|table, _| !shards.contains(table));
+        worker.suspend(world, &shards, |row| row.nominate(Arrival::New));
+    }
+}
+
 /// Copies one chunk of each table whose stream has reached the read view, parents first. A new
 /// shard gets no stream before its join has ended.
 pub(super) fn copy_chunk(worker: &mut Worker, world: &mut World) -> Result<(), Violation> {
     let idx = worker.idx;
+    if world.store.sources[idx].is_first_copy {
+        nominate_misfits(worker, world);
+    }
+
     for (table, first_key) in world.store.sources[idx].unfinished.clone() {
         let source = &world.sources[idx];
         let records = &world.store.sources[idx];

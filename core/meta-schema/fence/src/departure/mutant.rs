@@ -30,6 +30,8 @@ pub enum Mutant {
     RetriesAKeyBeforeADdl,
     /// A shard stays a member although it was dropped before replication began.
     KeepsAVanishedShard,
+    /// A merged table that an outdated plan has created stays, although no shard fits it.
+    KeepsTheTableOfAFormerPlan,
     /// A new shard waits for the DROP of a table that the lock has dropped once already.
     AwaitsASecondDrop,
     /// Several candidates join a merged table that none of them has created yet.
