@@ -110,6 +110,37 @@ async fn marked_rollouts_end_in_tidb() -> Result<()> {
     Box::pin(rollouts_end(Version::TIDB, "--shard-column shard")).await
 }
 
+/// While `orders` of t_3 is a candidate, a cascade from `users` does not reach its `items`.
+#[tokio::test]
+async fn a_ddl_that_an_orphan_prevents_pauses_no_source() -> Result<()> {
+    let orders = "CREATE TABLE orders (id INT PRIMARY KEY, \
+                  FOREIGN KEY (id) REFERENCES users (id) ON DELETE CASCADE)";
+    let sql = format!(
+        "CREATE TABLE users (id INT PRIMARY KEY); {orders}; \
+         CREATE TABLE items (id INT PRIMARY KEY, x INT, \
+         FOREIGN KEY (id) REFERENCES orders (id) ON DELETE CASCADE); \
+         INSERT INTO users VALUES (1), (2); INSERT INTO orders VALUES (1), (2); \
+         INSERT INTO items VALUES (1, NULL), (2, NULL)"
+    );
+    let app = Tenants::start(ServerKind::MariaDb, &sql).await?;
+    let _run = app.in_sync("--shard-column shard").await?;
+
+    let restore = format!(
+        "SET foreign_key_checks = 0; DROP TABLE orders; {orders}; \
+         INSERT INTO orders VALUES (1), (2); ALTER TABLE orders ADD misfit INT"
+    );
+    app.on(3, &restore).await?;
+    app.target_has("SELECT COUNT(*) FROM app.orders", "4").await?;
+    app.on(3, "SET foreign_key_checks = 1; DELETE FROM users WHERE id = 1").await?;
+
+    app.on_all("UPDATE items SET x = id; ALTER TABLE items MODIFY x INT NOT NULL").await?;
+    says(&app, "query-status app", "DM tries to resolve this").await?;
+    app.on(3, "ALTER TABLE orders DROP misfit").await?;
+
+    app.merged().await?;
+    has_no_lock(&app).await
+}
+
 async fn foreign_keys_follow(target: Version, flags: &str) -> Result<()> {
     let sql = [
         tables("orders users numbered"),

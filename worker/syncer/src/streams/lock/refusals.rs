@@ -26,6 +26,8 @@ const OF_FOREIGN_KEYS: [u16; 14] =
 /// another type, or violates a CHECK constraint.
 const OF_ROWS: [u16; 12] =
     [1048, 1138, 1062, 1264, 1265, 1406, 1690, 1292, 1366, 3819, 4025, dm_translate::VALUE_FOUND];
+/// Unlike the other errors of rows, it also arises from rows that different shards really have.
+const DUPLICATE_KEY: u16 = 1062;
 const BACKOFF: ExponentialBackoff =
     ExponentialBackoff::new(Duration::from_secs(2), Duration::from_secs(300));
 
@@ -110,6 +112,7 @@ pub(super) async fn note(
             let mut pending = departures.iter().filter(|it| it.departure.state == State::Pending);
             streams.lock.outdated.contains(target)
                 || pending.any(|stored| stored.departure.target == *target)
+                || (number != DUPLICATE_KEY && may_have_orphans(streams, target))
         }
         Cause::Server(number) => OF_FOREIGN_KEYS.contains(&number),
         Cause::Other => false,
@@ -125,4 +128,12 @@ pub(super) async fn note(
     streams.lock.refusals.0.insert(target.clone(), Refusal { backoff, retry_at });
 
     Ok(Some(format!("{text} (DM tries to resolve this once all shards have the same definition)")))
+}
+
+/// Whether cascades reach the merged table. Any source may have missed one, as while a parent was a
+/// candidate, and the comparison that deletes its orphans waits for the lock.
+fn may_have_orphans(streams: &Streams, target: &TableName) -> bool {
+    let members = streams.lock.reports.last().members.iter();
+    let mut shards = members.filter(|member| member.target == *target);
+    shards.any(|shard| !streams.core.ancestors(&shard.table).is_empty())
 }
