@@ -133,7 +133,10 @@ async fn a_ddl_that_an_orphan_prevents_pauses_no_source() -> Result<()> {
     app.target_has("SELECT COUNT(*) FROM app.orders", "4").await?;
     app.on(3, "SET foreign_key_checks = 1; DELETE FROM users WHERE id = 1").await?;
 
-    app.on_all("UPDATE items SET x = id; ALTER TABLE items MODIFY x INT NOT NULL").await?;
+    app.on_all(
+        "SET sql_mode = DEFAULT; UPDATE items SET x = id; ALTER TABLE items MODIFY x INT NOT NULL",
+    )
+    .await?;
     says(&app, "query-status app", "DM tries to resolve this").await?;
     app.on(3, "ALTER TABLE orders DROP misfit").await?;
 
