@@ -62,9 +62,11 @@ pub async fn supervise(context: Context, webhook: Option<Webhook>, stop: Cancell
         let present = leadership.borrow_and_update().clone();
         was_led |= matches!(present, Leadership::Follower { .. });
         leaderless_at = match present {
-            Leadership::NoLeader { .. } => leaderless_at.or_else(|| Some(Instant::now())),
+            // The watch keeps only its latest value, so a quick election may never show `NoLeader`.
+            Leadership::NoLeader { .. } | Leadership::Leader { .. } => {
+                leaderless_at.or_else(|| Some(Instant::now()))
+            }
             Leadership::Follower { .. } => None,
-            Leadership::Leader { .. } => leaderless_at,
         };
 
         if let Some(token) = present.token() {
