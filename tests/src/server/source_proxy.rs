@@ -68,8 +68,9 @@ impl SourceProxy {
 
                 let holds = holds.clone();
                 tokio::spawn(async move {
-                    // after an error, the connection is closed
+                    // An error closes the connection too. Nothing may pass after a cut.
                     tokio::select! {
+                        biased;
                         _ = cuts.changed() => {}
                         _closed = relay(client, to, harms, holds) => {}
                     }
