@@ -7,6 +7,8 @@
 //!
 //! Only tasks with a `shard-mode` have a shard-DDL lock.
 
+pub mod ddl_refusal;
+
 use std::collections::BTreeSet;
 
 use dm_model::TableName;

@@ -27,6 +27,7 @@ use dm_model::{
 use dm_replication::{
     coordinator::{Coordinator, MAX_MERGED_DDLS, Planner, execution_number, may_start_merged_ddl},
     engine::{Input, merged_steps},
+    merges::ddl_refusal::Cause,
     source::binlog_operator::Operators,
     table_copy::give_up_binlog,
     table_stream::{TableState, TableStream},
@@ -43,11 +44,7 @@ use dm_translate::{IndexPlanner, Unsupported};
 use tokio::{task::JoinSet, time::Instant};
 use tracing::{Instrument, debug, warn};
 
-use self::{
-    refusals::{Cause, Refusals},
-    reports::Reports,
-    surveys::Surveys,
-};
+use self::{refusals::Refusals, reports::Reports, surveys::Surveys};
 use super::{BUG, Streams, control::ControlConnection};
 use crate::{applier, ddl_log::DdlLog, running_ddls::DdlStatuses};
 
@@ -196,7 +193,10 @@ impl Streams {
                     return self.on_executed(*execution, Some((text, Cause::Other))).await;
                 }
 
-                let cause = Cause::of(&outcome, &foreseen);
+                let cause = match &outcome {
+                    Err(WriteRefusal::Data { number, .. }) => Cause::of(*number, &foreseen),
+                    _ => Cause::Other,
+                };
                 let refusal = match outcome {
                     Ok(()) => None,
                     // A check query before the ALTER found a row whose value the type change may
