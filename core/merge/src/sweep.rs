@@ -64,6 +64,15 @@ pub enum OtherRows {
     Unknown,
 }
 
+/// What replication knows about the cascades that it replays into a merged table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Cascades {
+    /// It may have skipped one, and has yet to compare a member.
+    pub is_unchecked: bool,
+    /// A parent of the table is a reference table.
+    pub is_from_reference: bool,
+}
+
 /// What becomes of the rows that no member has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Disposal {
@@ -186,14 +195,17 @@ impl Sweep {
     }
 }
 
-/// Judges an unexplained extra row again; `None` if it is gone. `awaits_repair`: replication
-/// replays cascades, and has yet to compare a member of the table, or the table
-/// [has a candidate](Merge::has_candidates).
+/// Judges an unexplained extra row of `merge` again; `None` if it is gone. `cascades` is `None` if
+/// replication replays none.
 ///
-/// That comparison would delete an orphan without an operator, but it waits for the sweep. For
+/// A pending comparison would delete an orphan without an operator, but it waits for the sweep. For
 /// example, a shard's cascade from its copy of a reference table leaves rows that become orphans
-/// only when the origin deletes their parent too.
-pub fn review(sighting: Sighting, awaits_repair: bool) -> Option<ExtraRow> {
+/// only when the origin deletes their parent too. If the origin's child is a candidate then, no
+/// comparison is even requested.
+pub fn review(sighting: Sighting, merge: &Merge, cascades: Option<Cascades>) -> Option<ExtraRow> {
+    let awaits_repair = cascades
+        .is_some_and(|it| it.is_unchecked || (it.is_from_reference && merge.has_candidates));
+
     match sighting {
         _ if Mutant::NeverReviewsAnExtraRow.is_chosen() => Some(ExtraRow::Unexplained),
         Sighting::Gone => None,
@@ -227,4 +239,30 @@ pub fn most_urgent<'a>(departures: impl Iterator<Item = &'a StoredDeparture>) ->
     let pending = departures.filter(|stored| stored.departure.state == State::Pending);
     let delay = pending.map(|it| &it.delay).min_by_key(|delay| (delay.is_none(), *delay))?;
     Some(Wait::Sweep(delay.clone()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_candidate_explains_only_the_orphans_of_a_reference_table() {
+        let merge = Merge {
+            target: TableName::new("app", "prices"),
+            members: Vec::new(),
+            others: Vec::new(),
+            has_candidates: true,
+            source_idxs: vec![0],
+            has_kept_rows: false,
+            awaited: None,
+            departure_ids: vec![1],
+        };
+        let review_orphan = |is_from_reference| {
+            let cascades = Cascades { is_unchecked: false, is_from_reference };
+            review(Sighting::Orphan, &merge, Some(cascades))
+        };
+
+        assert_eq!(review_orphan(true), Some(ExtraRow::LeftByCascade));
+        assert_eq!(review_orphan(false), Some(ExtraRow::Unexplained));
+    }
 }

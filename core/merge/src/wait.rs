@@ -88,11 +88,12 @@ pub enum Wait {
     Ddl(String),
     /// The shard-DDL lock's reason, if it has answered.
     Lock(Option<String>),
-    /// Another shard holds one of its keys, as while a row moves.
-    MovingKey,
+    /// The target has one of its keys already, as while a row moves.
+    MovingKey(KeyHolder),
     /// The same after `max-move-time`. `group` are the tables that wait with it, each with its
     /// target. It is empty if only the table's copy waits.
     OverdueKey {
+        holder: KeyHolder,
         refusal: Box<Report>,
         group: Vec<(TableName, TableName)>,
     },
@@ -144,6 +145,15 @@ pub enum Wait {
     BusyKey(Option<(String, TableName)>),
     /// A step has failed for the reason in this clause, and is repeated.
     Failure(String),
+}
+
+/// Whose row may have the key for which a shard waits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KeyHolder {
+    Shard,
+    /// The table is the child of a reference table. A cascade from a copy of that is not
+    /// replicated, so the row may also be the shard's own.
+    ShardOrSkippedCascade,
 }
 
 /// In the order in which they are shown: the first two do not end without an operator.
@@ -210,7 +220,7 @@ impl Wait {
             | Self::Partner { wait: None, .. }
             | Self::Ddl(_)
             | Self::Lock(_)
-            | Self::MovingKey
+            | Self::MovingKey(_)
             | Self::Comparison { cause: None, .. }
             | Self::LaggingSource { .. }
             | Self::LaggingShard { .. }

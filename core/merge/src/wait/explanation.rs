@@ -10,7 +10,7 @@ use dm_model::{
 use dm_rules::pattern;
 use dm_shard::TableMismatch;
 
-use super::{DetachedState, Wait};
+use super::{DetachedState, KeyHolder, Wait};
 
 const SHARD_MISMATCH: Code = Code::new(
     63240,
@@ -77,7 +77,7 @@ impl Wait {
             Self::Sweep(delay) => {
                 let delayed = |it: &Delay| format!("; that is delayed, because {}", it.reason);
                 let delayed = delay.as_ref().map(delayed).unwrap_or_default();
-                format!("it waits until the rows of departed shards are deleted{delayed}")
+                format!("it waits until leftover rows are deleted{delayed}")
             }
             Self::Drop => new_shard("is copied when DM has dropped the table of its predecessors"),
             Self::FirstShard(first) => {
@@ -98,8 +98,10 @@ impl Wait {
             Self::Ddl(statement) => format!(
                 "it waits for a DDL in the target ({statement}), and then continues automatically"
             ),
-            Self::MovingKey => subject.key_message(),
-            Self::OverdueKey { refusal, .. } => subject.overdue_key(refusal).to_string(),
+            Self::MovingKey(holder) => subject.key_message(*holder),
+            Self::OverdueKey { holder, refusal, .. } => {
+                subject.overdue_key(*holder, refusal).to_string()
+            }
             Self::DuplicateKey(error) => {
                 format!("another shard has one of its keys; it is retried automatically: {error}")
             }
@@ -128,7 +130,8 @@ impl Wait {
             Self::Columns => "it waits for the shards to have the same columns".to_owned(),
             Self::ExtraRows => format!(
                 "validation has found rows that no shard explains. It continues when they are \
-                 gone. `{}` lists them, and `{}` deletes them with the leftover rows",
+                 gone, as children of a reference table are once the origin deletes their parent. \
+                 `{}` lists them, and `{}` deletes them with the leftover rows",
                 command!("dmctl validation show-error {}", subject.task()),
                 subject.delete_leftovers(subject.target)
             ),
@@ -241,24 +244,40 @@ impl Subject<'_> {
         )
     }
 
-    fn key_message(&self) -> String {
+    fn key_message(&self, holder: KeyHolder) -> String {
         let Self { table, target, .. } = self;
+        let cascade = match holder {
+            KeyHolder::Shard => "",
+            KeyHolder::ShardOrSkippedCascade => {
+                " or that a cascade from a copy of a reference table has freed only in the source,"
+            }
+        };
+
         format!(
-            "{table} waits for a key that another shard holds in {target}, and continues \
+            "{table} waits for a key that another shard holds in {target},{cascade} and continues \
              automatically when the key is free"
         )
     }
 
-    fn overdue_key(&self, refusal: &Report) -> Report {
+    fn overdue_key(&self, holder: KeyHolder, refusal: &Report) -> Report {
+        let cascade = match holder {
+            KeyHolder::Shard => "",
+            KeyHolder::ShardOrSkippedCascade => {
+                " If no other shard has its key, change nothing in the source: the shard leaves \
+                 and joins again once validation has reported the old row."
+            }
+        };
+
         let workaround = format!(
-            "`{}` prints the row. If it is moving, complete or undo the move: delete the row in \
-             one of the two shards, not in the target. If all shards have the same rows, repeat \
-             `dmctl migrate` with `--reference-tables {}`. If shards use one key for different \
-             rows, drop the target tables and repeat it with `--shard-column shard --start-over`.",
+            "`{}` prints the row.{cascade} If it is moving, complete or undo the move: delete the \
+             row in one of the two shards, not in the target. If all shards have the same rows, \
+             repeat `dmctl migrate` with `--reference-tables {}`. If shards use one key for \
+             different rows, drop the target tables and repeat it with \
+             `--shard-column shard --start-over`.",
             command!("dmctl show-refused-row {}", self.task()),
             self.table.table.quoted()
         );
-        Report { message: self.key_message(), workaround, ..refusal.clone() }
+        Report { message: self.key_message(holder), workaround, ..refusal.clone() }
     }
 
     /// The fix that needs no binlog: a new copy of the merged tables from all shards. Deleting only

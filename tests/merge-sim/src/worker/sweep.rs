@@ -13,7 +13,7 @@ use dm_fence::{
 };
 use dm_merge::{
     Merge, Shard,
-    sweep::{self, Action, Disposal, Method, OtherRows, Sighting, Sweep},
+    sweep::{self, Action, Cascades, Disposal, Method, OtherRows, Sighting, Sweep},
     wait::Wait,
 };
 use dm_model::TableName;
@@ -188,8 +188,10 @@ fn kept(reason: &Reason) -> Option<State> {
 fn review(world: &mut World, merge: &Merge) -> Outcome {
     let World { store, target, coverage, .. } = world;
     let mut members = merge.members.iter();
-    let awaits_repair = merge.has_candidates
-        || members.any(|it| store.sources[it.source_idx].checks.contains_key(&it.name));
+    let cascades = Some(Cascades {
+        is_unchecked: members.any(|it| store.sources[it.source_idx].checks.contains_key(&it.name)),
+        is_from_reference: Kind::of(&merge.target) == Some(Kind::Prices),
+    });
 
     let mut is_delayed = false;
     store.differences.retain(|(table, serial), row| {
@@ -204,7 +206,7 @@ fn review(world: &mut World, merge: &Merge) -> Outcome {
         };
         coverage.sighting(&sighting);
 
-        let Some(reviewed) = sweep::review(sighting, awaits_repair) else { return false };
+        let Some(reviewed) = sweep::review(sighting, merge, cascades) else { return false };
         is_delayed |= reviewed == ExtraRow::Unexplained;
         *row = reviewed;
         true

@@ -12,10 +12,11 @@ use std::{
 use dm_fence::departure::provenance::ExtraRow;
 use dm_merge::{
     Merge,
-    sweep::{self, Sighting},
+    sweep::{self, Cascades, Sighting},
     wait::Wait,
 };
 use dm_validation::{
+    ComparisonSide,
     record::RowKey,
     row::{Key, Row},
     table_plan::{Scope, TablePlan},
@@ -46,11 +47,15 @@ pub(super) async fn review(run: &mut Run<'_>, traversal: &mut Traversal) -> Resu
     let merge = &traversal.sweep.merge;
     let gate = run.gate();
     let rows = run.store.unexplained_rows(gate, &merge.target).await?;
-    let awaits_repair = awaits_repair(run, merge).await?;
-    let sightings = Box::pin(look_up(run, merge, &rows)).await?;
+
+    // One member suffices for the key and the foreign keys.
+    let first = merge.members.first().map_or(&[][..], slice::from_ref);
+    let side = Box::pin(member_sides(run, first)).await?.pop();
+    let cascades = cascades(run, merge, side.as_ref()).await?;
+    let sightings = Box::pin(look_up(run, merge, side.as_ref(), &rows)).await?;
 
     let ids_of = |wanted: Option<ExtraRow>| -> Vec<u64> {
-        let reviews = sightings.iter().map(|sighting| sweep::review(*sighting, awaits_repair));
+        let reviews = sightings.iter().map(|sighting| sweep::review(*sighting, merge, cascades));
         let reviewed = rows.iter().zip(reviews);
         reviewed.filter(|(_, review)| *review == wanted).map(|((id, _), _)| *id).collect()
     };
@@ -64,34 +69,46 @@ pub(super) async fn review(run: &mut Run<'_>, traversal: &mut Traversal) -> Resu
     Err(Error::Wait(Wait::ExtraRows))
 }
 
-/// Whether replication has yet to compare and repair a member, because it may have skipped a
-/// cascade.
-async fn awaits_repair(run: &mut Run<'_>, merge: &Merge) -> Result<bool> {
+/// `None` if replication replays none into the table. `side` is that of the first member.
+async fn cascades(
+    run: &mut Run<'_>,
+    merge: &Merge,
+    side: Option<&ComparisonSide>,
+) -> Result<Option<Cascades>> {
+    let Some((first, side)) = merge.members.first().zip(side) else { return Ok(None) };
+    if !run.routes.subtask.applies_cascades {
+        return Ok(None);
+    }
+
     let unchecked = run.store.unchecked().await?;
     let is_unchecked = merge.members.iter().any(|member| {
         unchecked.contains(&(run.routes.id(member.source_idx).to_owned(), member.name.clone()))
     });
 
-    Ok((is_unchecked || merge.has_candidates) && run.routes.subtask.applies_cascades)
+    let router = &run.routes.rules[first.source_idx].router;
+    let mut keys = side.table_def.foreign_keys.iter().filter(|key| key.changes_rows());
+    let is_from_reference =
+        keys.any(|key| router.reference_role(&key.parent(&side.name)).is_some());
+
+    Ok(Some(Cascades { is_unchecked, is_from_reference }))
 }
 
 /// One sighting for each of `rows`. A row whose key no longer fits the table counts as present.
 async fn look_up(
     run: &mut Run<'_>,
     merge: &Merge,
+    side: Option<&ComparisonSide>,
     rows: &[(u64, RowKey)],
 ) -> Result<Vec<Sighting>> {
     let Some(target) = run.target_side(&merge.target).await? else {
         return Ok(vec![Sighting::Gone; rows.len()]);
     };
 
-    // One member suffices for the key and the foreign keys. Without one, the target stands in.
-    let first = merge.members.first();
-    let side = member_sides(run, first.map_or(&[][..], slice::from_ref)).await?.pop();
-    let source = side.as_ref().unwrap_or(&target);
+    // Without a member, the target stands in.
+    let source = side.unwrap_or(&target);
     let plan = TablePlan::new(Scope::AllShards, slice::from_ref(source), &target)
         .ok_or(Error::Wait(Wait::Columns))?;
-    let is_orphan = match first {
+    let is_orphan = match merge.members.first() {
         Some(member) => {
             let idx = member.source_idx;
             parents::is_orphan(source, &merge.target, &run.routes.rules[idx], run.routes.id(idx))

@@ -4,7 +4,8 @@
 //! For example, a sweep never deletes a key that a member has in its source, and waits for every
 //! member. So a member that has met the leftover row of one of its own keys would wait for ever. A
 //! rejoin records a departure for the member, so that the sweep deletes its rows too. It needs a
-//! permit, because the target may have rows that no shard could give back.
+//! permit, because the target may have rows that no shard could give back. Only with
+//! [`RejoinCause::ExtraRow`] does the shard leave without one, and its sweep waits for it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -171,9 +172,8 @@ impl StuckMembers<'_> {
 
     /// The sweep may then have to wait for the origin, so a row that moves gets all its time first.
     fn may_await_extra_row(&self, table: &TableName, age: Duration) -> bool {
-        let router = &self.core.config.router;
         age >= self.max_move_time.unwrap_or(MAX_WAIT)
-            && self.core.ancestors(table).iter().any(|it| router.reference_role(it).is_some())
+            && is_child_of_reference(self.core, table)
             && !Mutant::ChildAwaitsAReportedRow.is_chosen()
     }
 
@@ -215,6 +215,11 @@ impl StuckMembers<'_> {
             || (is_overdue
                 && self.core.fk_group(std::slice::from_ref(table)).iter().any(is_changed))
     }
+}
+
+/// Whether the cascades of a reference table reach the table.
+pub(super) fn is_child_of_reference(core: &Coordinator, table: &TableName) -> bool {
+    core.ancestors(table).iter().any(|it| core.config.router.reference_role(it).is_some())
 }
 
 /// The backlogs of the members whose replication waits for a key, and of their foreign-key groups.

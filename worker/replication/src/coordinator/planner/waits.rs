@@ -4,10 +4,10 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use dm_merge::wait::Wait;
+use dm_merge::wait::{KeyHolder, Wait};
 use dm_model::{TableName, UnixMillis};
 
-use super::{Activity, Collision, Planner, collision_of};
+use super::{Activity, Collision, Planner, collision_of, rejoin::is_child_of_reference};
 use crate::{
     coordinator::{CheckResult, Coordinator},
     source::missing_rows::MissingRows,
@@ -166,12 +166,18 @@ impl<A: Activity> Waits<'_, A> {
         group: impl FnOnce() -> Vec<(TableName, TableName)>,
     ) -> Wait {
         let is_in_time = self.planner.max_move_time.is_some_and(|limit| *age < limit);
+        let holder = if is_child_of_reference(self.core, table) {
+            KeyHolder::ShardOrSkippedCascade
+        } else {
+            KeyHolder::Shard
+        };
+
         match self.planner.kept_departure(self.core, table) {
             Some(departure) if !is_in_time || *age >= MAX_MOVE_BESIDE_KEPT_ROWS => {
                 Wait::KeptRow { departure: Box::new(departure.clone()), may_be_moving: true }
             }
-            _ if is_in_time => Wait::MovingKey,
-            _ => Wait::OverdueKey { refusal: Box::new(refusal.clone()), group: group() },
+            _ if is_in_time => Wait::MovingKey(holder),
+            _ => Wait::OverdueKey { holder, refusal: Box::new(refusal.clone()), group: group() },
         }
     }
 
