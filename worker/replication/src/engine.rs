@@ -366,10 +366,7 @@ impl Engine {
     fn awaits_lookup(&self) -> bool {
         self.ending == Ending::Running
             && self.limit_reached().is_none()
-            && matches!(
-                self.reader.blocked_on(),
-                Some(Blocked::SourceTableDef(_) | Blocked::TargetTableDef(_) | Blocked::Rollbacks)
-            )
+            && self.reader.blocked_on().is_some_and(Blocked::is_lookup)
     }
 
     /// When to write a progress row without replicated rows. A stop or a failover waits for that

@@ -219,3 +219,25 @@ pub enum Blocked {
     /// `Drain` was asked for, or an error ends the run.
     Ending,
 }
+
+impl Blocked {
+    /// Whether a server's answer ends the wait, even if nothing is committed.
+    pub(super) fn is_lookup(&self) -> bool {
+        match self {
+            Self::SourceTableDef(_)
+            | Self::Consequences(_)
+            | Self::TargetTableDef(_)
+            | Self::OtherSources(_)
+            | Self::Archived
+            | Self::Rollbacks
+            | Self::Prepare => true,
+            Self::Ddl(_)
+            | Self::SchemaDdl(_)
+            | Self::OtherStream
+            | Self::Indexes(_)
+            | Self::Memory
+            | Self::TooFarAhead
+            | Self::Ending => false,
+        }
+    }
+}

@@ -125,6 +125,25 @@ fn others_are_asked_for_each_statement_anew() {
 }
 
 #[test]
+fn a_retry_after_a_duplicate_key_keeps_its_batch_open_while_others_are_asked() {
+    let mut binlog = Binlog::new(Shape::MariaDb);
+    one_insert(&mut binlog, &t(), 1);
+    binlog.statement("s", "TRUNCATE TABLE u");
+    one_insert(&mut binlog, &t(), 3);
+
+    let mut config = config(Shape::MariaDb);
+    config.merges.others = other_source(&[]);
+    let mut start = start(Shape::MariaDb, &config);
+    start.role.combines = true;
+
+    let mut script = Script::new(config, start, CREATE);
+    script.run(&binlog).unwrap();
+    let (before, after) = script.log.split_once("read sharing").unwrap();
+    assert!(!before.contains("open applier"), "{}", script.log);
+    assert!(after.contains("run transactions 1 3 "), "{}", script.log);
+}
+
+#[test]
 fn names_that_change_within_one_target_change_nothing_there() {
     let own = [route("s", "orders_*", ("s", "orders"))];
     let to_orders = [route("x", "orders", ("s", "orders"))];
