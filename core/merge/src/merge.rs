@@ -15,9 +15,8 @@ pub struct Merge {
     pub members: Vec<Shard>,
     /// Departed shards and candidates.
     pub others: Vec<Shard>,
-    /// A cascade into a candidate requests no comparison, although it may make orphans of the
-    /// leftover rows.
-    pub has_candidates: bool,
+    /// The candidates among the `others`.
+    pub candidates: Vec<Shard>,
     /// The sources whose rules lead to the table.
     pub source_idxs: Vec<usize>,
     /// A filter or `binlog skip` has omitted a DROP or TRUNCATE, so the table keeps rows on
@@ -41,7 +40,9 @@ impl Merge {
     /// Adds a table of the roster. `behind`: the id of its source, if the table is detached or
     /// partly copied.
     pub fn add(&mut self, shard: Shard, phase: Phase, behind: Option<&str>) {
-        self.has_candidates |= phase == Phase::Candidate;
+        if phase == Phase::Candidate {
+            self.candidates.push(shard.clone());
+        }
         if !phase.may_own_rows() {
             return self.others.push(shard);
         }
@@ -54,6 +55,11 @@ impl Merge {
             self.source_idxs.push(shard.source_idx);
         }
         self.members.push(shard);
+    }
+
+    /// The shards whose comparison may be pending. A member keeps its request when it rejoins.
+    pub fn present(&self) -> impl Iterator<Item = &Shard> {
+        self.members.iter().chain(&self.candidates)
     }
 
     /// Whether what was read under this listing still holds under a `later` one. A shard that has

@@ -67,7 +67,7 @@ pub enum OtherRows {
 /// What replication knows about the cascades that it replays into a merged table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Cascades {
-    /// It may have skipped one, and has yet to compare a member.
+    /// It may have skipped one, and has yet to compare a [present](Merge::present) shard.
     pub is_unchecked: bool,
     /// A parent of the table is a reference table.
     pub is_from_reference: bool,
@@ -203,8 +203,9 @@ impl Sweep {
 /// only when the origin deletes their parent too. If the origin's child is a candidate then, no
 /// comparison is even requested.
 pub fn review(sighting: Sighting, merge: &Merge, cascades: Option<Cascades>) -> Option<ExtraRow> {
-    let awaits_repair = cascades
-        .is_some_and(|it| it.is_unchecked || (it.is_from_reference && merge.has_candidates));
+    let awaits_repair = cascades.is_some_and(|it| {
+        it.is_unchecked || (it.is_from_reference && !merge.candidates.is_empty())
+    });
 
     match sighting {
         _ if Mutant::NeverReviewsAnExtraRow.is_chosen() => Some(ExtraRow::Unexplained),
@@ -251,7 +252,11 @@ mod tests {
             target: TableName::new("app", "prices"),
             members: Vec::new(),
             others: Vec::new(),
-            has_candidates: true,
+            candidates: vec![crate::Shard {
+                source_idx: 0,
+                name: TableName::new("t_1", "prices"),
+                extracted: Vec::new(),
+            }],
             source_idxs: vec![0],
             has_kept_rows: false,
             awaited: None,

@@ -142,7 +142,7 @@ fn merge(world: &World, target: &TableName) -> Merge {
         target: target.clone(),
         members: Vec::new(),
         others: Vec::new(),
-        has_candidates: false,
+        candidates: Vec::new(),
         source_idxs: (0..ids.len()).collect(),
         has_kept_rows: world.store.with_kept_rows.contains(target),
         awaited: unstarted.map(|idx| Wait::TaskFile { source: ids[idx].to_string() }),
@@ -187,9 +187,9 @@ fn kept(reason: &Reason) -> Option<State> {
 
 fn review(world: &mut World, merge: &Merge) -> Outcome {
     let World { store, target, coverage, .. } = world;
-    let mut members = merge.members.iter();
+    let mut shards = merge.present();
     let cascades = Some(Cascades {
-        is_unchecked: members.any(|it| store.sources[it.source_idx].checks.contains_key(&it.name)),
+        is_unchecked: shards.any(|it| store.sources[it.source_idx].checks.contains_key(&it.name)),
         is_from_reference: Kind::of(&merge.target) == Some(Kind::Prices),
     });
 

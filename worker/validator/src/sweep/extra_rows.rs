@@ -81,8 +81,8 @@ async fn cascades(
     }
 
     let unchecked = run.store.unchecked().await?;
-    let is_unchecked = merge.members.iter().any(|member| {
-        unchecked.contains(&(run.routes.id(member.source_idx).to_owned(), member.name.clone()))
+    let is_unchecked = merge.present().any(|shard| {
+        unchecked.contains(&(run.routes.id(shard.source_idx).to_owned(), shard.name.clone()))
     });
 
     let router = &run.routes.rules[first.source_idx].router;

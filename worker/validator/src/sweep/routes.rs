@@ -86,7 +86,7 @@ impl<'a> Routes<'a> {
             target: target.clone(),
             members: Vec::new(),
             others: Vec::new(),
-            has_candidates: false,
+            candidates: Vec::new(),
             source_idxs: (0..self.rules.len()).filter(leads_there).collect(),
             has_kept_rows: records.with_kept_rows.iter().any(|it| fold(it) == folded),
             awaited: self.unknown_source(records, target).map(|source| Wait::TaskFile { source }),

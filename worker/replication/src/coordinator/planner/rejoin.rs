@@ -4,8 +4,8 @@
 //! For example, a sweep never deletes a key that a member has in its source, and waits for every
 //! member. So a member that has met the leftover row of one of its own keys would wait for ever. A
 //! rejoin records a departure for the member, so that the sweep deletes its rows too. It needs a
-//! permit, because the target may have rows that no shard could give back. Only with
-//! [`RejoinCause::ExtraRow`] does the shard leave without one, and its sweep waits for it.
+//! permit, because the target may have rows that no shard could give back. For some
+//! causes the shard leaves although extra rows stand against that, and its sweep waits for them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -122,18 +122,32 @@ impl Rejoin {
         refusals: impl IntoIterator<Item = Option<Reason>>,
     ) -> Option<Vec<Departure>> {
         let may_leave = |(departure, refusal): &(Departure, Option<Reason>)| {
-            // That refusal is the evidence for this cause, and is given only if no other reason
-            // applies. The sweep asks for a permit again, and deletes nothing until it has one.
-            if self.cause == RejoinCause::ExtraRow && departure.shard == self.table {
-                return *refusal == Some(Reason::UnexplainedRows);
+            if departure.shard == self.table {
+                self.cause.allows(refusal.as_ref())
+            } else {
+                refusal.is_none()
             }
-            refusal.is_none()
         };
 
         let answered = self.departures.into_iter().zip(refusals);
         let departures: Vec<_> = answered.filter(may_leave).map(|(it, _)| it).collect();
 
         departures.iter().any(|departure| departure.shard == self.table).then_some(departures)
+    }
+}
+
+impl RejoinCause {
+    /// Whether the member leaves after this answer to its request for a permit.
+    ///
+    /// Extra rows are given as the reason only if no other applies. Nothing but a sweep judges them
+    /// again while the member is stuck, and that sweep deletes nothing until it has a permit.
+    fn allows(self, refusal: Option<&Reason>) -> bool {
+        let has_extra_rows = refusal == Some(&Reason::UnexplainedRows);
+        match self {
+            Self::ExtraRow => has_extra_rows,
+            Self::Orphan | Self::UnknownRows => has_extra_rows || refusal.is_none(),
+            Self::Leftover | Self::DdlInBacklog | Self::Excluded => refusal.is_none(),
+        }
     }
 }
 

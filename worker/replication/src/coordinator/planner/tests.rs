@@ -5,7 +5,7 @@ use std::sync::Arc;
 use dm_ddl::table::Table;
 use dm_fence::{
     Existence, ReadPoint, StreamId, TableProgress,
-    departure::{Cause, Delay, EndedBy, State, StoredDeparture},
+    departure::{Cause, Delay, EndedBy, State, StoredDeparture, provenance::Reason},
     roster::Phase,
 };
 use dm_rules::{CaseSensitivity, route};
@@ -296,6 +296,20 @@ fn children_rejoin_with_their_parent_but_not_the_reverse() {
     assert_eq!(leaving("t_1.orders"), ["items", "orders"]);
     assert_eq!(leaving("t_1.items"), ["items"]);
     assert_eq!(source.rejoin("other.own"), None);
+}
+
+/// The repair of these rows waits for the child, so only a sweep can judge them again.
+#[test]
+fn a_child_that_may_have_met_its_orphan_rejoins_despite_extra_rows() {
+    let source = Source::new(&[]);
+    let rejoins = |cause, refusal| {
+        let rejoin = Rejoin::plan(&source.core, name("t_1.items"), cause).unwrap();
+        rejoin.permitted([Some(refusal)]).is_some()
+    };
+
+    assert!(rejoins(RejoinCause::Orphan, Reason::UnexplainedRows));
+    assert!(!rejoins(RejoinCause::Orphan, Reason::OtherWriter));
+    assert!(!rejoins(RejoinCause::DdlInBacklog, Reason::UnexplainedRows));
 }
 
 #[test]
