@@ -134,21 +134,21 @@ impl Round<'_> {
         let condition = routed.own_rows.as_deref().unwrap_or(ALL_ROWS);
         let is_marked = condition != ALL_ROWS;
 
+        // A table that begins again without any written row has a restart marker (exactly-once.md
+        // rule 13). Unless a cascade has left it, the table may be a renamed one.
+        let is_cascade = self.incidents.contains_key(&(name.clone(), Incident::CascadeRestart));
+        let may_be_renamed = n_written == 0 && !is_cascade;
+
         // If no condition finds all of the table's rows, the target table must be empty. That also
         // applies after a possible RENAME, which may have left rows with the mark of the old name,
         // or brought the older rows of another target table.
-        if routed.own_rows.is_none() || (is_marked && n_written == 0 && !self.dropped.is_empty()) {
+        if routed.own_rows.is_none() || (is_marked && may_be_renamed && !self.dropped.is_empty()) {
             return Ok(!target::has_more_than(to, &routed.target.table, ALL_ROWS, 0).await?);
         }
 
-        // A table that begins again without any written row has a restart marker (exactly-once.md
-        // rule 13). Unless a cascade has left it, the table may be a renamed one whose target had
-        // rows before the copy.
-        let is_cascade = self.incidents.contains_key(&(name.clone(), Incident::CascadeRestart));
-        let may_be_renamed = n_written == 0
-            && !is_cascade
-            && self.prefilled.iter().any(|it| !self.chunk_map().is_done(it));
-        let had_rows = may_be_renamed || known.is_some_and(|it| !it.found_empty);
+        // The former target of a renamed table may have had rows before the copy.
+        let has_prefilled = self.prefilled.iter().any(|it| !self.chunk_map().is_done(it));
+        let had_rows = (may_be_renamed && has_prefilled) || known.is_some_and(|it| !it.found_empty);
 
         // `n_written` counts all rows that the task has written only if replication has inserted
         // none: before replication starts, or for a table that needs one view. A table with bounded
