@@ -3,11 +3,14 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::{Context, Result, ensure};
-use dm_proto::pb::sub_task_status::Status;
+use dm_proto::pb::{DetachedState, SyncStatus, sub_task_status::Status};
 use dm_tests::{Server, cluster::Dmctl, wait};
 use mysql_async::prelude::Queryable;
 
-use super::{fixture::never_paused, union::Union};
+use super::{
+    fixture::never_paused,
+    union::{ARCHIVE, Union},
+};
 
 /// Each poll starts dmctl or reads all tables.
 const POLL: Duration = Duration::from_secs(1);
@@ -20,14 +23,24 @@ pub(super) async fn merged(dmctl: &Dmctl, union: &Union<'_>, limit: Duration) ->
         never_paused(&status)?;
 
         let subtasks = status.sources.iter().flat_map(|source| &source.sub_task_status);
-        let synced =
-            subtasks.filter(|subtask| matches!(&subtask.status, Some(Status::Sync(s)) if s.synced));
+        let synced = subtasks
+            .filter(|subtask| matches!(&subtask.status, Some(Status::Sync(s)) if is_idle(s)));
         ensure!(synced.count() == union.shards.all_servers().count(), "a source is not synced");
 
         Box::pin(union.check()).await?;
         Box::pin(same_foreign_keys(union)).await.map(Some)
     })
     .await
+}
+
+/// If validation has found the user's row in the archive before its last shard left, that sweep
+/// rightly waits for an operator, and the source does not count as synced.
+fn is_idle(status: &SyncStatus) -> bool {
+    let awaits_only_the_user = matches!(
+        &status.detached_tables[..],
+        [table] if table.table.contains(ARCHIVE) && table.state() == DetachedState::Suspended
+    );
+    status.synced || (awaits_only_the_user && status.syncer_binlog == status.master_binlog)
 }
 
 /// Waits until the item Data of the cutover's checklist does not block. `--recompare` does the
