@@ -203,8 +203,8 @@ impl Sweep {
 /// only when the origin deletes their parent too. If the origin's child is a candidate then, no
 /// comparison is even requested.
 pub fn review(sighting: Sighting, merge: &Merge, cascades: Option<Cascades>) -> Option<ExtraRow> {
-    let awaits_repair = cascades.is_some_and(|it| {
-        it.is_unchecked || (it.is_from_reference && !merge.candidates.is_empty())
+    let awaits_repair = cascades.is_some_and(|Cascades { is_unchecked, is_from_reference }| {
+        is_unchecked || (is_from_reference && !merge.candidates.is_empty())
     });
 
     match sighting {
