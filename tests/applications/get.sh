@@ -19,8 +19,10 @@ wordpress() {
 # Two long-term releases of Wagtail. Django uses MariaDB's UUID type since 5.0.
 django() {
     [ ! -e complete ] || return 0
-    python3 -m pip install --quiet --no-compile --upgrade --target old 'wagtail==5.2.*' 'django==5.0.*' 'pymysql[rsa]==1.1.*'
-    python3 -m pip install --quiet --no-compile --upgrade --target new 'wagtail==7.0.*' 'django==5.2.*' 'pymysql[rsa]==1.1.*'
+    # The one that runs the site. .python-version names the last that Wagtail 5.2 and Django 5.0 support.
+    python=$(cd "$HERE" && python3 -c 'import sys; print(sys.executable)')
+    "$python" -m pip install --quiet --no-compile --upgrade --target old 'wagtail==5.2.*' 'django==5.0.*' 'pymysql[rsa]==1.1.*'
+    "$python" -m pip install --quiet --no-compile --upgrade --target new 'wagtail==7.0.*' 'django==5.2.*' 'pymysql[rsa]==1.1.*'
 }
 
 cd "$FOLDER"

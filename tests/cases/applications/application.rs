@@ -74,9 +74,12 @@ pub(crate) fn log_of(action: &str, log: &str) -> Result<String> {
 
 /// Runs a script of `tests/applications`, and returns what it prints.
 pub(crate) async fn output([interpreter, script]: [&str; 2], arguments: &[&str]) -> Result<String> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("applications").join(script);
-    let output =
-        Command::new(interpreter).arg(path).args(arguments).kill_on_drop(true).output().await?;
+    // The folder's `.python-version` applies only there.
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("applications");
+    let mut command = Command::new(interpreter);
+    command.arg(folder.join(script)).args(arguments).current_dir(&folder);
+
+    let output = command.kill_on_drop(true).output().await?;
     let [stdout, stderr] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
     ensure!(output.status.success(), "{script} {arguments:?} failed: {stdout}{stderr}");
     Ok(stdout.trim().to_owned())
