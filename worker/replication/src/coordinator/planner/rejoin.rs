@@ -4,8 +4,8 @@
 //! For example, a sweep never deletes a key that a member has in its source, and waits for every
 //! member. So a member that has met the leftover row of one of its own keys would wait for ever. A
 //! rejoin records a departure for the member, so that the sweep deletes its rows too. It needs a
-//! permit, because the target may have rows that no shard could give back. For some
-//! causes the shard leaves although extra rows stand against that, and its sweep waits for them.
+//! permit, because the target may have rows that no shard could give back. If only reported
+//! extra rows prevent the permit, some causes let the shard leave anyway; its sweep then waits.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
