@@ -85,14 +85,19 @@ async fn rows_with_and_without_keys_arrive(pair: Pair) -> Result<()> {
 /// rows has more than one slice.
 async fn large_rollbacks_leave_nothing(pair: Pair) -> Result<()> {
     let run = pair.begin().await?;
+    pair.on_source(&["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY)"]).await?;
+    pair.settle(&run).await?;
+
+    // The search for a rollback must also find the first transaction of a run.
+    run.drain().await?;
+    let run = pair.begin().await?;
+
     let many = format!(
         "INSERT INTO t VALUES {}",
         (100..20_200).map(|id| format!("({id})")).collect::<Vec<_>>().join(",")
     );
     pair.on_source(&[
-        "CREATE DATABASE app",
         "USE app",
-        "CREATE TABLE t (id INT PRIMARY KEY)",
         "BEGIN",
         &many,
         "CREATE TEMPORARY TABLE x (id INT)",

@@ -682,9 +682,13 @@ async fn a_step_that_is_given_up_deletes_no_later_row(mut pair: Pair) -> Result<
         let later = 1000 + n;
         (pair.instance, pair.sections) = (instance.clone(), sections.clone());
 
-        let mut run = pair.begin().await?;
+        let run = pair.begin().await?;
         script(&pair, &format!("INSERT INTO {shard} VALUES ({locked}, 0)")).await?;
         pair.settle(&run).await?;
+
+        // This stores the checkpoint, so the TRUNCATE is the first transaction of each later run.
+        run.drain().await?;
+        let mut run = pair.begin().await?;
 
         let mut locker = locker(&pair, &format!("app.t WHERE id = {locked}")).await?;
         let position = pair.source_end().await?.position;

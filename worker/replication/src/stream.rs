@@ -99,6 +99,11 @@ impl Stream {
         self.event_start.clone_from(&self.event_end);
         if moves {
             self.event_end.offset = header.end_offset(self.event_end.offset);
+
+            // The source leaves events out, such as the transactions between the head of a file and
+            // the GTID at which the connection was opened.
+            let start = self.event_end.offset.saturating_sub(header.event_size.into());
+            self.event_start.offset = self.event_start.offset.max(start);
         }
     }
 
@@ -286,12 +291,13 @@ mod tests {
 
     use super::*;
 
+    /// Of an event with 100 bytes.
     fn header(log_pos: u32) -> Header {
         Header {
             timestamp: 1,
             event_type: EventType::QUERY,
             server_id: 1,
-            event_size: 19,
+            event_size: 100,
             log_pos,
             flags: 0,
         }
@@ -355,6 +361,22 @@ mod tests {
     }
 
     #[test]
+    fn a_transaction_starts_after_the_events_that_the_source_has_left_out() {
+        let mut stream = stream();
+        // MariaDB sends the binlog checkpoint at the head of the file before it skips to the GTID.
+        stream.enter(&header(342), true);
+        stream.enter(&header(2540), true);
+        stream.announce(Some(gtid(6)));
+        assert_eq!(stream.transaction_start().offset, 2440);
+
+        // It also omits the ANNOTATE_ROWS event before a table map.
+        stream.enter(&header(2700), true);
+        stream.leave();
+        stream.enter(&header(2700), true);
+        assert_eq!((stream.event_start().offset, stream.event_end().offset), (2600, 2700));
+    }
+
+    #[test]
     fn a_transaction_has_its_position_in_the_log_of_the_connected_server() {
         let mut stream = stream();
         stream.enter(&header(900), true);
@@ -368,7 +390,7 @@ mod tests {
         assert_eq!(stream.read().to_string(), "position: (b.000001, 900), gtid-set: 0-1-6");
         assert_eq!(
             stream.transaction_location().to_string(),
-            "position: (a.000007, 4), gtid-set: 0-1-6"
+            "position: (a.000007, 200), gtid-set: 0-1-6"
         );
     }
 
