@@ -16,7 +16,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     steps:
-      - run: docker cp "$(docker create pingcap/tidb:v8.5.5):/tidb-server" tidb-server
+      - run: docker cp "$(docker create pingcap/tidb:v8.5.8):/tidb-server" tidb-server
       - uses: actions/upload-artifact@v4
         with:
           name: tidb-server

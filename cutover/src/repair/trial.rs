@@ -21,8 +21,8 @@ use super::{definitions::Definitions, problem::RepairProblem, schema_plan};
 use crate::Result;
 
 const NAME: &str = "_dm_trial";
-/// Errors that say nothing about the statement: of a file, a storage engine, or a privilege.
-const NOT_OF_STATEMENT: [u16; 5] = [3, 1030, 1044, 1142, 1227];
+/// Errors that say nothing about the statement: of a file, a storage engine, or a global privilege.
+const NOT_OF_STATEMENT: [u16; 3] = [3, 1030, 1227];
 
 enum Outcome {
     Passed,
@@ -99,6 +99,7 @@ async fn try_table(
         let number = error.number().filter(|it| !error_number::ends_connection(*it));
         let Some(number) = number else { return Err(error.into()) };
         let is_of_statement = !NOT_OF_STATEMENT.contains(&number)
+            && !error_number::is_table_denied(number)
             && error_number::kind(number) == FailureKind::Statement;
 
         let reason = Chain(&error).to_string().replace(NAME, &alteration.table.table);

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
-use dm_mysql::facts;
+use dm_mysql::{error_number, facts};
 use dm_store::{ddl_jobs, fence::activity::blockers_sql};
 use dm_tests::{
     Server, ServerOptions, Version,
@@ -78,6 +78,8 @@ impl Recorder {
 /// What stays the same from run to run: no ids, no texts of errors.
 fn stable(name: &str, answer: &Answer) -> String {
     match answer {
+        // TiDB names the column from 8.5.6 on, and before that the table.
+        Answer::Error(number, _) if error_number::is_table_denied(*number) => "denied".to_owned(),
         Answer::Error(number, _) => format!("error {number}"),
         Answer::Rows(rows) if name.starts_with("job ") => {
             rows.iter().map(|row| format!("{:?}", &row[1..4])).collect::<Vec<_>>().join(" ")

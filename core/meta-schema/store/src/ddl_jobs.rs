@@ -43,8 +43,9 @@ pub async fn denied(conn: &mut Conn) -> Result<Denied> {
         for table in tables {
             match conn.query_drop(format!("SELECT job_id FROM {table} LIMIT 0")).await {
                 Ok(()) => {}
-                // ER_DBACCESS_DENIED_ERROR and ER_TABLEACCESS_DENIED_ERROR.
-                Err(error) if matches!(error_number::number(&error), Some(1044 | 1142)) => {
+                Err(error)
+                    if error_number::number(&error).is_some_and(error_number::is_table_denied) =>
+                {
                     found.push(table)
                 }
                 Err(error) => return Err(Error::query(DOING)(error)),

@@ -158,8 +158,8 @@ pub enum Fault {
     Diverted(String),
     /// Only one side accepts a password that RETAIN CURRENT PASSWORD has kept.
     SecondPassword,
-    /// TiDB accepts a GRANT on columns, but may ignore it. The text lists the privileges. See
-    /// `column_grant_is_ignored` in `tests/cases/servers/behaviour.txt`.
+    /// TiDB accepts a GRANT on columns, but before 8.5.6 it gives no access. The text lists the
+    /// privileges.
     OnlyOnColumns(String),
     /// The task merges databases, and the account has the privileges that the text lists on only
     /// some of them.

@@ -12,10 +12,6 @@ use crate::error::StoreError;
 /// The newest version that this program reads.
 pub const META_VERSION: u32 = 1;
 
-/// ER_DBACCESS_DENIED_ERROR and ER_TABLEACCESS_DENIED_ERROR. Creating the meta tables reports or
-/// resolves them.
-const NOT_SET_UP: [u16; 2] = [1044, 1142];
-
 /// Refuses a subtask that a newer release has taken over. The meta tables need not exist.
 pub(super) async fn check(conn: &mut impl Reader, target: &FenceTarget, lock: Lock) -> Result<()> {
     let suffix = match lock {
@@ -30,7 +26,8 @@ pub(super) async fn check(conn: &mut impl Reader, target: &FenceTarget, lock: Lo
 
     let rows: Vec<mysql_async::Row> = match typed::rows(conn, &sql).await {
         Err(error) if schema::is_absent(&error) => return Ok(()),
-        Err(error) if error_number::number(&error).is_some_and(|it| NOT_SET_UP.contains(&it)) => {
+        // Creating the meta tables reports or resolves a missing privilege.
+        Err(error) if error_number::number(&error).is_some_and(error_number::is_table_denied) => {
             return Ok(());
         }
         rows => rows.map_err(Error::query("read the version of the meta tables"))?,

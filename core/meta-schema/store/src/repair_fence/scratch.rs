@@ -17,10 +17,9 @@ use tokio::time::timeout;
 use super::{MARK, SILENCE_LIMIT, Write, Writer};
 
 /// Errors of an INSERT that say nothing about its row, and so fail the whole call: a file cannot be
-/// written (3), the storage engine fails (1030), a privilege on the database or table is missing
-/// (1044, 1142), `binlog_format` does not allow the statement (1665), or MariaDB's
-/// `max_statement_time` is exceeded (1969).
-const NOT_OF_ROW: [u16; 6] = [3, 1030, 1044, 1142, 1665, 1969];
+/// written (3), the storage engine fails (1030), `binlog_format` does not allow the statement
+/// (1665), or MariaDB's `max_statement_time` is exceeded (1969). So does a missing privilege.
+const NOT_OF_ROW: [u16; 4] = [3, 1030, 1665, 1969];
 
 /// Has the settings of a [`Writer`], so the server refuses the same values. Dropping it drops its
 /// tables.
@@ -62,7 +61,9 @@ impl Scratch {
     /// The server would refuse any row, or does not answer.
     pub async fn insert(&mut self, inserts: &[Write]) -> Result<BTreeMap<usize, (u16, String)>> {
         let is_of_row = |number: u16| {
-            !NOT_OF_ROW.contains(&number) && error_number::kind(number) == FailureKind::Statement
+            !NOT_OF_ROW.contains(&number)
+                && !error_number::is_table_denied(number)
+                && error_number::kind(number) == FailureKind::Statement
         };
 
         let mut refusals = BTreeMap::new();

@@ -282,7 +282,7 @@ impl ObservedAnswers {
     }
 }
 
-/// MySQL prints `{"b": 1, "aa": 2.0}` where TiDB prints `{"aa": 2.0, "b": 1}`. See
+/// MySQL prints `{"b": 1, "aa": 2.0}` where TiDB prints `{"aa": 2, "b": 1}`. See
 /// `mysql_prints_short_json_keys_first` and `tidb_sorts_json_keys_by_bytes` in
 /// `tests/cases/servers/behaviour.txt`. The parser has limited the depth.
 fn normalized_json(value: &Value) -> String {
