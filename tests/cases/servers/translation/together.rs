@@ -195,9 +195,11 @@ async fn try_cases(
                 Ok(_) => {}
             }
 
+            // TiDB may accept a clause and ignore it, as 8.5.8 does DROP CONSTRAINT of a key.
             if !is_whole
                 && !plan.is_never_sent
-                && written.outcome(&mut tidb, table, &mut outcomes).await?.facts.is_ok()
+                && written.outcome(&mut tidb, table, &mut outcomes).await?.facts.as_ref()
+                    == Ok(&wanted)
             {
                 faults.push(format!("TiDB takes it as it is written, but got {answers:?}"));
             }
