@@ -29,7 +29,7 @@ use sha2::{Digest, Sha256};
 use self::index::IndexChoice;
 use crate::{
     ComparisonSide, literal,
-    normal_form::NormalForm,
+    normal_form::{NormalForm, is_integer},
     record::{Cell, RowKey},
     row::{Key, Logged, Row, pack, unpack},
 };
@@ -204,12 +204,13 @@ impl Reader {
     pub(crate) fn key_condition(&self, key: &Key) -> Option<String> {
         let mut near = self.lookup_condition(std::slice::from_ref(key))?;
 
-        // After `IN` with one value, TiDB would hash that value instead of the column, whatever the
-        // collation. With a zero date, it would fail with error 1406.
+        // After `IN` with one value, TiDB would hash that value instead of the column. Its text may
+        // have another case or other trailing zeros, or be too long for the type (error 1406). Only
+        // an integer has one text. An ENUM or SET is not ordered like its text, so it keeps `IN`.
         if self.side.is_tidb {
-            let is_substituted = |data_type: &DataType| {
-                data_type.takes_prefix()
-                    || matches!(data_type, DataType::DateTime { .. } | DataType::Timestamp { .. })
+            let needs_range = |data_type: &DataType| {
+                !is_integer(data_type)
+                    && !matches!(data_type, DataType::Enum { .. } | DataType::Set { .. })
             };
             let searched = self
                 .fields
@@ -218,7 +219,7 @@ impl Reader {
                 .filter(|(it, _)| it.is_searched && it.column_idx.is_some());
             let matching = searched.map(|(field, value)| {
                 match value.and_then(|bytes| self.literal(field, bytes)) {
-                    Some(text) if is_substituted(self.data_type(field)) => {
+                    Some(text) if needs_range(self.data_type(field)) => {
                         format!("{} BETWEEN {text} AND {text}", quote_identifier(&field.name))
                     }
                     Some(_) | None => self.one_of(field, BTreeSet::from([value])),

@@ -45,6 +45,24 @@ fn columns_that_are_not_compared_are_listed() {
 }
 
 #[test]
+fn tidb_gets_no_single_value_that_it_would_hash_in_place_of_the_column() {
+    for (data_type, value, expected) in [
+        ("DATE", "2020-01-02", "`k` BETWEEN '2020-01-02' AND '2020-01-02'"),
+        ("TIME(1)", "10:00:00.1", "`k` BETWEEN '10:00:00.1' AND '10:00:00.1'"),
+        ("DECIMAL(5,5)", "0.10000", "`k` BETWEEN 0.1 AND 0.1"),
+        ("CHAR(9)", "a", "`k` BETWEEN 'a' AND 'a'"),
+        ("INT", "7", "`k` IN (7)"),
+    ] {
+        let source = side(&format!("k {data_type} PRIMARY KEY"));
+        let target = ComparisonSide { is_tidb: true, ..source.clone() };
+        let plan = TablePlan::new(Scope::Table, &[source], &target).unwrap();
+
+        let condition = plan.target.key_condition(&row(&plan, value).key().to_vec());
+        assert_eq!(condition, Some(format!("{expected} AND TRUE")));
+    }
+}
+
+#[test]
 fn deterministic_virtual_columns_are_compared_on_request() {
     let columns = "a INT, user INT, v INT AS (a + `user`), w INT AS (unix_timestamp(a)), \
         known INT AS (a), t INT AS (unix_timestamp()), r INT AS (rand()), via INT AS (`r` + 1), \
