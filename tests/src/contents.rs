@@ -212,12 +212,13 @@ fn sorted(value: serde_json::Value) -> serde_json::Value {
 
 /// A DECIMAL inside JSON is written as its digits and becomes a double again: 1.10 and 1.1 are one
 /// value. MySQL 5.7 shows the doubles 1.0 and -0.0 as 1 and -0, and equals them to 1 and 0.
+/// TiDB 8.5 shows every whole double below 1e21 as an integer.
 fn by_value(number: &serde_json::Number) -> serde_json::Value {
     let is_whole = number.is_i64() || number.is_u64();
     match number.as_f64() {
         Some(0.0) => serde_json::Value::from(0),
-        Some(value) if !is_whole && value.fract() == 0.0 && value.abs() < 1e15 => {
-            serde_json::Value::from(value as i64)
+        Some(value) if !is_whole && value.fract() == 0.0 && value.abs() < 1e21 => {
+            value.to_string().parse().expect("invariant: a finite double prints as a JSON number")
         }
         Some(value) if !is_whole => serde_json::Value::from(value),
         Some(_) | None => serde_json::Value::Number(number.clone()),
@@ -233,6 +234,7 @@ mod tests {
         let same = |a: &str, b: &str| text(Value::from(a), true) == text(Value::from(b), true);
         assert!(
             same("[1, 1.0, -0.0]", "[1, 1, -0]")
+                && same("[1.4411518807585587e17, 1e20]", "[144115188075855870, 1.0e20]")
                 && same("{\"a\": 1.10, \"b\": []}", "{\"b\":[],\"a\":1.1}")
         );
         assert!(
