@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use dm_cutover::write_block::{self, Watch};
-use dm_cutover_machine::{Options, options::BlockKind};
+use dm_cutover_machine::{Options, checklist::Finding, options::BlockKind};
 use mysql_async::prelude::Queryable;
 
-use crate::cutover_block::fixture::{INCREMENT, Shop, ok, with};
+use crate::cutover_block::fixture::{Attempt, INCREMENT, Shop, ok, with};
 
 fn naming(accounts: &str) -> Options {
     Options {
@@ -50,15 +50,31 @@ pub(crate) async fn root_is_suspected_of_writes_that_no_session_explains(
     };
 
     let assessments = async {
-        let commands = shop.assess(options()).await?.finds(&[61516])?.commands().join("\n");
+        let attempt = assess_between_writes(shop, options()).await?.finds(&[61516])?;
+        let commands = attempt.commands().join("\n");
         ensure!(commands.contains("root@127.0.0.1"), "{commands}");
-        shop.assess(naming("app")).await?.finds(&[])?;
+
+        assess_between_writes(shop, naming("app")).await?.finds(&[])?;
+
         let _pooled = shop.login("app", None).await?;
-        shop.assess(options()).await?.finds(&[]).map(drop)
+        assess_between_writes(shop, options()).await?.finds(&[]).map(drop)
     };
     tokio::select! {
         outcome = cron => outcome,
         outcome = assessments => outcome,
+    }
+}
+
+/// An assessment that has not seen root's statement in the process list. One that has seen it
+/// rightly reports the session (61502), and needs no suspicion.
+async fn assess_between_writes(shop: &Shop<'_>, options: Options) -> Result<Attempt> {
+    let names_root = |finding: &Finding| finding.code == 61502 && finding.text.contains("of root");
+
+    loop {
+        let attempt = shop.assess(options.clone()).await?;
+        if !attempt.assessment.item.findings.iter().any(names_root) {
+            return Ok(attempt);
+        }
     }
 }
 
