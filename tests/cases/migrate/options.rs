@@ -226,8 +226,11 @@ async fn the_cutover_needs_no_replication_privilege_in_the_target() -> Result<()
         .await?;
 
     ensure!(cutover.code == Some(0), "{}", cutover.stdout);
+
+    // With the privilege, the target's binlog position would follow.
     let report = shop.dmctl().run(&["cutover", "status", "shop", "--output=table"]).await?;
-    ensure!(report.stdout.contains("REPLICATION CLIENT"), "{}", report.stdout);
+    let target = format!("- to 127.0.0.1:{}/shop\n", shop.target.port());
+    ensure!(report.stdout.contains(&target), "{}", report.stdout);
 
     Ok(())
 }
