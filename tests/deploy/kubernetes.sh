@@ -85,7 +85,7 @@ expect "the user" 10001 "$(kubectl exec dm-master-0 -- id -u)"
 expect "the owner of the volume" 0:10001 "$(kubectl exec dm-master-0 -- stat -c %u:%g /var/lib/dm)"
 
 step "Start the task"
-server() { echo "{host: $NODE_IP, port: $1, user: dm, password-file: /etc/dm/passwords/db}"; }
+server() { echo "{host: $NODE_IP, port: $1, user: dm, password-file: /etc/dm/passwords/db, ssl-mode: DISABLED}"; }
 dmctl operate-source create /dev/stdin <<<"{source-id: db, enable-gtid: true, from: $(server $source)}" >/var/log/dmctl.log
 dmctl start-task /dev/stdin <<<"{name: shop, task-mode: all, target-database: $(server $target),
   mysql-instances: [{source-id: db, block-allow-list: shop}], block-allow-list: {shop: {do-dbs: [shop]}}}" >/var/log/dmctl.log

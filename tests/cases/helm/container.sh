@@ -15,6 +15,8 @@ bind() {
 mkdir -p "$root"
 mount -t tmpfs image "$root"
 for file in "$program" $(ldd "$program" | grep -o '/[^ ]*'); do bind ro "$file" "$file"; done
+# Without its cache, the loader searches only the standard folders, and a compiler may keep libgcc elsewhere.
+[ ! -e /etc/ld.so.cache ] || bind ro /etc/ld.so.cache /etc/ld.so.cache
 for file in /proc /dev/null /dev/urandom; do bind rw "$file" "$file"; done
 ln -s /proc/self/fd/0 "$root/dev/stdin"
 while read -r mode target source; do bind "$mode" "$target" "$source"; done <"$pod/mounts"

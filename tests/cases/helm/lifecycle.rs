@@ -241,9 +241,10 @@ impl Migration {
             Ok(())
         });
 
-        let [from, to] = [source.port(), target.port()].map(|port| {
-            format!("{{host: {HOST}, port: {port}, user: dm, password-file: /etc/dm/passwords/db}}")
-        });
+        // These servers have no TLS, which DM requires of any address but loopback.
+        let login = "user: dm, password-file: /etc/dm/passwords/db, ssl-mode: DISABLED";
+        let [from, to] = [source.port(), target.port()]
+            .map(|port| format!("{{host: {HOST}, port: {port}, {login}}}"));
 
         // The relay log needs a writable working directory.
         dmctl(
