@@ -212,7 +212,7 @@ fn sorted(value: serde_json::Value) -> serde_json::Value {
 
 /// A DECIMAL inside JSON is written as its digits and becomes a double again: 1.10 and 1.1 are one
 /// value. MySQL 5.7 shows the doubles 1.0 and -0.0 as 1 and -0, and equals them to 1 and 0.
-/// TiDB 8.5 shows every whole double below 1e21 as an integer.
+/// TiDB 8.5.8 shows every whole double below 1e21 as an integer.
 fn by_value(number: &serde_json::Number) -> serde_json::Value {
     let is_whole = number.is_i64() || number.is_u64();
     match number.as_f64() {

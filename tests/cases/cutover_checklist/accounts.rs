@@ -59,7 +59,7 @@ pub(crate) async fn a_global_privilege_becomes_one_on_the_migrated_database(
 
     let mut app = shop.log_in("old").await?;
     app.query_drop("INSERT INTO orders () VALUES (); DELETE FROM orders").await?;
-    // TiDB 8.5.8 checks no privilege for a SELECT that names no column.
+    // TiDB 8.5.8 answers `SELECT 1 FROM mysql.user` without any privilege on that table.
     ensure!(app.query_drop("SELECT user FROM mysql.user").await.is_err());
     ensure!(app.query_drop("DROP TABLE orders").await.is_err());
 
