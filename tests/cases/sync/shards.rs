@@ -233,9 +233,10 @@ async fn rows_move_between_shards_while_one_is_away() -> Result<()> {
     group.finish().await
 }
 
-/// The task has no copy, and one shard has no write before its DDL.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn marked_shards_are_truncated_and_silent_ones_are_waited_for() -> Result<()> {
+/// Truncates a marked shard that waits for another one, and returns the sum of the merged rows.
+/// The task has no copy, and the other shard has no write before its DDL. `fact` is SQL for the
+/// target, which runs before the TRUNCATE.
+async fn sum_after_a_truncate(fact: &[&str]) -> Result<u64> {
     let mut pair = Pair::start(ServerKind::MariaDb, ServerKind::MariaDb, true).await?;
     pair.instance = "route-rules: [r]".to_owned();
     pair.sections = "shard-mode: pessimistic\ndeparted-shards: keep\n\
@@ -267,6 +268,7 @@ async fn marked_shards_are_truncated_and_silent_ones_are_waited_for() -> Result<
     })
     .await?;
 
+    pair.on_target(fact).await?;
     pair.on_source(&[
         "INSERT INTO app.t_b VALUES (1, 10)",
         "TRUNCATE TABLE app.t_a",
@@ -275,9 +277,25 @@ async fn marked_shards_are_truncated_and_silent_ones_are_waited_for() -> Result<
     ])
     .await?;
     pair.settle(&run).await?;
-    ensure!(pair.number_on_target("SELECT SUM(w) FROM app.t").await? == 110);
+    let sum = pair.number_on_target("SELECT SUM(w) FROM app.t").await?;
 
-    run.drain().await
+    run.drain().await?;
+    Ok(sum)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn marked_shards_are_truncated_and_silent_ones_are_waited_for() -> Result<()> {
+    // A full copy stores this fact when it finds the table empty.
+    let clean = "INSERT INTO dm_meta.dm_provenance \
+                 SELECT task, source, 'app', 't', '', '', 'clean' FROM dm_meta.dm_task_fact";
+    ensure!(Box::pin(sum_after_a_truncate(&[clean])).await? == 110);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_marked_shard_keeps_its_rows_in_a_table_that_dm_has_not_seen_empty() -> Result<()> {
+    ensure!(Box::pin(sum_after_a_truncate(&[])).await? == 111);
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
