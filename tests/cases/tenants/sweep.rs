@@ -18,6 +18,10 @@ const TABLES: &str = "
     INSERT INTO items SELECT id, 1 FROM orders;
     CREATE TABLE sessions (id VARCHAR(40) PRIMARY KEY) CHARSET utf8mb4;
     INSERT INTO sessions VALUES ('ä''{t}'), ('B{t}');
+    CREATE TABLE days (day DATE PRIMARY KEY);
+    INSERT INTO days VALUES ('2024-01-0{t}');
+    CREATE TABLE rates (rate DECIMAL(5,5) PRIMARY KEY);
+    INSERT INTO rates VALUES (0.{t});
     CREATE TABLE visits (page VARCHAR(9), at DATETIME, price DECIMAL(5,2)) CHARSET utf8mb4;
     INSERT INTO visits VALUES ('home', NULL, 1), ('home', NULL, 1),
         (IF({t} = 2, 'CART', 'cart'), '2024-01-02', 0.5), ('own{t}', NULL, NULL)";
