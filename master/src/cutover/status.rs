@@ -27,7 +27,7 @@ use dm_runtime::clock;
 use dm_state::{State, record::CutoverRecord, standing::Standing, verdicts::Currency};
 use tokio::sync::watch;
 
-use super::{acceptances, evaluation::comparison, outdated};
+use super::{acceptances, completion::VALIDATION, evaluation::comparison, outdated};
 use crate::{
     context::{
         Context,
@@ -138,6 +138,7 @@ pub(super) fn of(
             .filter_map(|name| name.strip_suffix(".sql"))
             .map(str::to_owned)
             .collect(),
+        has_validation_report: cutover.files.contains_key(VALIDATION),
         ..Default::default()
     };
 

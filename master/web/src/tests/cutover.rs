@@ -326,7 +326,7 @@ fn a_rollback_that_is_refused_or_running_hides_nothing_of_the_cutover() {
         late_writes: "found".into(),
         findings: vec![pb::CutoverFinding { code: 60970, ..Default::default() }],
         checklist: Some(pb::CutoverChecklist { items: vec![mirror], ..Default::default() }),
-        sources: vec![pb::CutoverSource { binlog: "b.1:4".into(), ..Default::default() }],
+        has_validation_report: true,
         ..cutover(CutoverStage::Done, &[])
     };
 
@@ -359,6 +359,20 @@ fn a_rollback_that_is_refused_or_running_hides_nothing_of_the_cutover() {
 
         let html = overview::render(&frame(""), &stopped, &both);
         assert_eq!(html.contains("Late writes"), stage == CutoverStage::Undone, "{html}");
+    }
+}
+
+#[test]
+fn only_a_stored_validation_report_has_a_link() {
+    for has_validation_report in [false, true] {
+        let committed = pb::CutoverStatus {
+            has_validation_report,
+            sources: vec![pb::CutoverSource { binlog: "b.1:4".into(), ..Default::default() }],
+            ..cutover(CutoverStage::Done, &[])
+        };
+
+        let html = tab(&frame(""), committed, None);
+        assert_eq!(html.contains("data-report"), has_validation_report, "{html}");
     }
 }
 

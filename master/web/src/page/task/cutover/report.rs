@@ -95,7 +95,6 @@ pub(super) fn evidence(frame: &Frame, cutover: Cutover) -> Html {
         Direction::Rollback => ("From", "To"),
     };
     let url = |path| Url::new(path).with(CUTOVER_ID, &status.id.to_string());
-    let is_committed = status.sources.iter().any(|it| !it.binlog.is_empty());
     html! {
         div.stack {
             dl.facts {
@@ -125,7 +124,7 @@ pub(super) fn evidence(frame: &Frame, cutover: Cutover) -> Html {
             }
             @if let Some(plan) = &status.repair_plan { (repair_plan::changes(plan)) }
             div.buttons {
-                @if is_committed && may_download(frame) {
+                @if status.has_validation_report && may_download(frame) {
                     a.button href=(url("cutover/validation").with("task", task)) data-report {
                         "Validation report"
                     }
