@@ -167,7 +167,9 @@ async fn mysql_migrates_with_enhanced_security_on_its_own_tidb() -> Result<()> {
         ServerOptions::default().with(format!("--config={}", config.display())),
     )
     .await?;
-    ensure!(target.text("SELECT @@tidb_enable_enhanced_security").await? == "ON");
+    // TiDB 8.5 shows a number, and later versions a word.
+    let is_enhanced = target.text("SELECT @@tidb_enable_enhanced_security").await?;
+    ensure!(matches!(is_enhanced.as_str(), "1" | "ON"), "{is_enhanced}");
 
     target
         .execute_as_root(&["SET GLOBAL default_collation_for_utf8mb4 = 'utf8mb4_0900_ai_ci'"])
