@@ -87,7 +87,8 @@ async fn sync(harbour: &mut Harbour<'_>) -> Result<()> {
     ensure!(harbour.meta().await? == meta, "a plan that was not shown was carried out");
 
     let output = dmctl.run(&["start-task", &task]).await?;
-    ensure!(output.stderr.ends_with(&plan), "{output:?}");
+    // A slow precheck prints its progress before and after the plan.
+    ensure!(output.stderr.contains(&plan), "{output:?}");
     for answer in [checked, serde_json::json!({ "msg": plan }), output.answer()?] {
         says(
             &answer["msg"],
