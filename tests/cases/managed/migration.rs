@@ -124,11 +124,9 @@ async fn cut_over(shop: &Shop, source: &Server) -> Result<()> {
 
     // What a parameter group does.
     source.execute_as_root(&["SET GLOBAL read_only = ON"]).await?;
-    let output = shop
-        .cluster
-        .dmctl()
-        .run(&["cutover", "shop", "--block", "external", "--no-reverse"])
-        .await?;
+    let cutover =
+        ["cutover", "shop", "--block", "external", "--no-reverse", "--accept-items=untried"];
+    let output = shop.cluster.dmctl().run(&cutover).await?;
     ensure!(output.code == Some(0), "{}{}", output.stdout, output.stderr);
 
     heartbeats.stop().await.map(drop)
